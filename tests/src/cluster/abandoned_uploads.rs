@@ -1,6 +1,6 @@
 //! Clients that abandon uploads: in the middle of the body, after it, or for so long that the stage has ended when they claim it.
 //!
-//! Always true: an upload that was claimed late is there as a whole, or was refused.
+//! Always true: an upload that was claimed late is there as a whole, or was refused. Only a node with a damaged disk answers "damaged".
 //!
 //! Elsewhere: an upload that was never claimed leaves nothing behind (`invariants::chunks`).
 
@@ -15,7 +15,7 @@ use minikv_core::kv::{Staged, VersionSelector};
 
 use super::clients::{BUCKET, Clients, Ended};
 use super::history::Value;
-use super::objects::{content, fill, is_large, read_all};
+use super::objects::{CUT_OFF, content, fill, is_large, read_all};
 use crate::rng::Rng;
 
 /// Longer than any of them is away.
@@ -68,21 +68,15 @@ impl AbandonedUploads {
                     .ask_of(node, BUCKET, REQUEST_TIMEOUT, |kv, bucket| async move {
                         upload(&kv, &bucket, value, leaves).await
                     });
-            let said = match ended.await {
-                Ended::Answered(Ok(said)) => said.to_owned(),
-                Ended::Answered(Err(KvError::Refused(why))) => {
-                    let what = format!("client {number}: an upload was refused: {why}");
-                    self.clients.wrong.lock().push(what.clone());
-                    what
-                }
-                Ended::Answered(Err(KvError::Damaged(why))) => {
-                    let what = format!("client {number}: a late upload is damaged: {why}");
-                    self.clients.wrong.lock().push(what.clone());
-                    what
-                }
-                Ended::Answered(Err(error)) => error.to_string(),
-                Ended::NoAnswer(why) => why.to_owned(),
+            let judged = match ended.await {
+                Ended::Answered(answer) => judge(answer, self.clients.nodes.is_damaged(node)),
+                Ended::NoAnswer(why) => Ok(why.to_owned()),
             };
+            let said = judged.unwrap_or_else(|what| {
+                let what = format!("client {number}: {what}");
+                self.clients.wrong.lock().push(what.clone());
+                what
+            });
             self.clients.trace.say(format!(
                 "client {number} at node {node}: leaves upload {value} {leaves:?}: {said}"
             ));
@@ -90,12 +84,27 @@ impl AbandonedUploads {
     }
 }
 
-async fn upload(
-    kv: &Kv,
-    bucket: &Bucket,
-    value: Value,
-    leaves: Leaves,
-) -> Result<&'static str, KvError> {
+/// What a client finds when the store has answered without an error.
+enum Found {
+    Fine(&'static str),
+    Wrong(&'static str),
+}
+
+/// A line for the trace. The error: a promise is broken.
+fn judge(answer: Result<Found, KvError>, is_node_damaged: bool) -> Result<String, String> {
+    match answer {
+        Ok(Found::Fine(said)) => Ok(said.to_owned()),
+        Ok(Found::Wrong(what)) => Err(format!("a late upload {what}")),
+        Err(KvError::Refused(why)) => Err(format!("an upload was refused: {why}")),
+        // A damaged member refuses rows by name until they are repaired.
+        Err(KvError::Damaged(why)) if !is_node_damaged || why.starts_with(CUT_OFF) => {
+            Err(format!("an upload is damaged: {why}"))
+        }
+        Err(error) => Ok(error.to_string()),
+    }
+}
+
+async fn upload(kv: &Kv, bucket: &Bucket, value: Value, leaves: Leaves) -> Result<Found, KvError> {
     let key = Bytes::from(format!("left-{value}"));
     let bytes = content(value);
     let declared = Some(bytes.len() as u64);
@@ -111,15 +120,15 @@ async fn upload(
                 Leaves::Abandoning => stage.abandon().await,
                 _ => drop(stage),
             }
-            Ok("it never happened")
+            Ok(Found::Fine("it never happened"))
         }
         Leaves::Unclaimed => {
             fill(stage, bytes).await?;
-            Ok("it never happened")
+            Ok(Found::Fine("it never happened"))
         }
         Leaves::ForMillis(millis) => {
             let NewContent::Staged(staged) = fill(stage, bytes.clone()).await? else {
-                return Ok("it was small");
+                return Ok(Found::Fine("it was small"));
             };
             clock::sleep(Duration::from_millis(millis)).await;
             claim(kv, bucket, key, bytes, staged).await
@@ -133,7 +142,7 @@ async fn claim(
     key: Bytes,
     bytes: Bytes,
     staged: Staged,
-) -> Result<&'static str, KvError> {
+) -> Result<Found, KvError> {
     let new = NewVersion {
         etag: "late".to_owned(),
         size: bytes.len() as u64,
@@ -143,14 +152,33 @@ async fn claim(
     let claimed = kv.put(bucket, key.clone(), new, content, Conditions::default());
     match claimed.await {
         Ok(_) => {}
-        Err(KvError::Refused(Refusal::StageGone)) => return Ok("its stage was given up"),
+        Err(KvError::Refused(Refusal::StageGone)) => {
+            return Ok(Found::Fine("its stage was given up"));
+        }
         Err(error) => return Err(error),
     }
     // No other client writes the key.
     let version = kv.head(bucket, &key, &VersionSelector::Current).await?;
-    let version = version.ok_or_else(|| KvError::Damaged("it is not there".to_owned()))?;
+    let Some(version) = version else {
+        return Ok(Found::Wrong("is not there"));
+    };
     match read_all(kv, &version, false).await? {
-        Some(read) if read == bytes => Ok("it is there"),
-        _ => Err(KvError::Damaged("other bytes".to_owned())),
+        Some(read) if read == bytes => Ok(Found::Fine("it is there")),
+        _ => Ok(Found::Wrong("has other bytes")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Seed 8000049: both copies of a block of rows had rotted on the node that was asked.
+    #[test]
+    fn a_damaged_node_may_refuse_an_upload_but_never_lose_or_change_it() {
+        let refusal = || Err(KvError::Damaged("block at 0".to_owned()));
+        assert!(judge(refusal(), true).is_ok());
+        assert!(judge(refusal(), false).is_err());
+        assert!(judge(Ok(Found::Wrong("has other bytes")), true).is_err());
+        assert!(judge(Err(KvError::Damaged(format!("{CUT_OFF}5 bytes"))), true).is_err());
     }
 }
