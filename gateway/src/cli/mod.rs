@@ -53,6 +53,7 @@ mod txn;
 mod upkeep;
 mod usage;
 mod user;
+mod value_file;
 mod watch;
 
 use std::ffi::OsString;

@@ -1,6 +1,6 @@
 //! `minikv target`: the servers elsewhere to which a store sends events.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use http::Method;
@@ -8,11 +8,12 @@ use serde_json::Value;
 
 use super::client::Call;
 use super::cluster::ask;
-use super::exit::{Exit, Failure};
+use super::exit::Failure;
 use super::identity::{print, with_json};
 use super::ls::to_the_second;
 use super::output::Output;
 use super::target::TargetArgs;
+use super::value_file;
 use crate::http::targets::{TargetRequest, Targets};
 use crate::outbound::TargetLine;
 
@@ -69,18 +70,6 @@ enum What {
 
 const PATH: &str = "/admin/v1/targets";
 
-fn token(path: &Path) -> Result<String, Failure> {
-    let text = std::fs::read_to_string(path)
-        .map_err(|cause| Failure::io(format!("cannot read {}", path.display()), &cause))?;
-    match text.trim() {
-        "" => Err(Failure::new(
-            Exit::Usage,
-            format!("{} has no token", path.display()),
-        )),
-        token => Ok(token.to_owned()),
-    }
-}
-
 pub async fn run(args: NotifyTargetArgs, output: Output) -> Result<(), Failure> {
     let call = |method, name: &str| Call::new(method).path(PATH).part(name);
     match args.what {
@@ -90,7 +79,7 @@ pub async fn run(args: NotifyTargetArgs, output: Output) -> Result<(), Failure> 
             token_file,
             target,
         } => {
-            let token = token_file.as_deref().map(token).transpose()?;
+            let token = token_file.as_deref().map(value_file::read).transpose()?;
             let request = TargetRequest { url, token };
             let call = with_json(call(Method::PUT, &name), &request);
             let done: Value = ask(&target, call).await?;

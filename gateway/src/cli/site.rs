@@ -1,6 +1,6 @@
 //! `minikv site`: other stores, to which buckets may be replicated.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use http::Method;
@@ -8,10 +8,11 @@ use serde_json::Value;
 
 use super::client::Call;
 use super::cluster::ask;
-use super::exit::{Exit, Failure};
+use super::exit::Failure;
 use super::identity::{print, with_json};
 use super::output::Output;
 use super::target::TargetArgs;
+use super::value_file;
 use crate::http::sites::{SiteRequest, Sites};
 
 #[derive(Args, Debug)]
@@ -87,18 +88,6 @@ struct Own {
 
 const PATH: &str = "/admin/v1/sites";
 
-fn read(path: &Path) -> Result<String, Failure> {
-    let text = std::fs::read_to_string(path)
-        .map_err(|cause| Failure::io(format!("cannot read {}", path.display()), &cause))?;
-    match text.trim() {
-        "" => Err(Failure::new(
-            Exit::Usage,
-            format!("{} is empty", path.display()),
-        )),
-        text => Ok(text.to_owned()),
-    }
-}
-
 pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
     let call = |method, name: &str| Call::new(method).path(PATH).part(name);
     match args.what {
@@ -114,9 +103,9 @@ pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
             let request = SiteRequest {
                 endpoint,
                 access_key,
-                secret_key: read(&secret_key_file)?,
+                secret_key: value_file::read(&secret_key_file)?,
                 region,
-                ca: ca_cert.as_deref().map(read).transpose()?,
+                ca: ca_cert.as_deref().map(value_file::read).transpose()?,
             };
             let target = TargetArgs {
                 http_endpoint: own.http_endpoint,
