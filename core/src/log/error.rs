@@ -15,6 +15,10 @@ pub enum LogError {
     /// `close` was called, or the last handle was dropped.
     #[error("the log is closed")]
     Closed,
+    /// The disk has no room for the next segment. Frames and moved items get this at once, and the log goes on. Entries wait for room,
+    /// and get it only when the log is closed meanwhile.
+    #[error("the disk is full")]
+    Full,
     #[error("a record of {len} bytes was refused, at most {max} are taken")]
     TooLarge { len: usize, max: usize },
     /// The entry does not follow the last one of its group.

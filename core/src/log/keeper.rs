@@ -90,6 +90,7 @@ async fn create_spare(shared: &Shared, stream: Stream, length: u32) -> Result<bo
             Err(CreateError::Failed(error)) => return Err(not_made(shared, header, error)),
         }
     }
+    state.spare.note_no_room();
     Ok(false)
 }
 

@@ -52,7 +52,13 @@ pub struct Frame {
 /// `close` writes what is queued and ends the tasks. Dropping the log ends them as a process kill would.
 pub struct Log {
     pub(super) shared: Arc<Shared>,
-    tasks: Mutex<Vec<JoinHandle<()>>>,
+    /// `None` once the log is closed.
+    tasks: Mutex<Option<Tasks>>,
+}
+
+struct Tasks {
+    writers: [JoinHandle<()>; 2],
+    keeper: JoinHandle<()>,
 }
 
 /// While this lives, the overlay's part of the ballast is free for a checkpoint.
@@ -167,7 +173,7 @@ impl Log {
         let maintained = keeper::maintain(&shared).await;
         let keeper = task::spawn_thread("log-keeper", keeper::run(Arc::clone(&shared)));
         let log = Log {
-            tasks: Mutex::new(writers.into_iter().chain([keeper]).collect()),
+            tasks: Mutex::new(Some(Tasks { writers, keeper })),
             shared,
         };
         if let Err(error) = maintained {
@@ -179,12 +185,15 @@ impl Log {
 
     /// Writes what is queued, fsyncs, and ends the tasks. Later calls get `Closed`.
     pub async fn close(&self) -> Result<(), LogError> {
-        self.shared.stop();
-        let tasks = std::mem::take(&mut *self.tasks.lock());
-        for task in tasks {
-            if task.await.is_err() {
-                return Err(LogError::Closed);
+        self.shared.close_queues();
+        let tasks = self.tasks.lock().take();
+        if let Some(Tasks { writers, keeper }) = tasks {
+            // The keeper ends last: what is queued may need more segments.
+            for writer in writers {
+                writer.await.map_err(|_| LogError::Closed)?;
             }
+            self.shared.stop_keeper();
+            keeper.await.map_err(|_| LogError::Closed)?;
         }
         self.shared.failure().map_or(Ok(()), Err)
     }

@@ -89,7 +89,7 @@ impl LogOptions {
     }
 
     /// Bytes of frames that may be queued on a file system of this capacity. They were admitted above the soft mark and must fit below
-    /// it: the writer would wait for a segment until somebody deletes something, and their uploads with it.
+    /// it, or they would take the room that deletes and compaction need.
     pub(super) fn fitting_blob_queue(&self, capacity: u64) -> u32 {
         let fitting = u32::try_from(capacity / 32).unwrap_or(u32::MAX);
         self.blob_queue_bytes.min(fitting.max(4 << 20))

@@ -169,6 +169,10 @@ impl Queue {
         .await
     }
 
+    pub(super) fn is_closed(&self) -> bool {
+        self.inner.lock().closed.is_some()
+    }
+
     /// Takes no more jobs. Those that wait are still written.
     pub(super) fn close(&self, why: LogError) {
         self.inner.lock().closed.get_or_insert(why);

@@ -362,20 +362,27 @@ impl Shared {
         }
     }
 
-    /// Takes no more jobs. Queued ones are still written, then the tasks end.
-    pub(super) fn stop(&self) {
-        self.stopping.store(true, Ordering::Release);
+    /// Takes no more jobs. Queued ones are still written, then the writers end.
+    pub(super) fn close_queues(&self) {
         for stream in &self.streams {
             stream.queue.close(LogError::Closed);
         }
         self.admission.close();
+        // A writer that waits for room gives up after one more attempt.
+        self.wake_keeper.notify_one();
+    }
+
+    /// Only when no writer needs another segment.
+    pub(super) fn stop_keeper(&self) {
+        self.stopping.store(true, Ordering::Release);
         self.wake_keeper.notify_one();
     }
 
     /// Ends at once, because the last handle was dropped. Queued jobs are not written.
     pub(super) fn abandon(&self) {
         self.abandoned.store(true, Ordering::Release);
-        self.stop();
+        self.close_queues();
+        self.stop_keeper();
         for stream in &self.streams {
             stream.spare.wake();
         }

@@ -7,7 +7,7 @@
 //! * a spare is replaced only while the writer cannot take it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::Notify;
 
@@ -17,6 +17,8 @@ pub(super) struct Spare<T> {
     next: Mutex<Option<Arc<T>>>,
     /// Number of the segment that the writer writes to. Changes under the lock of `next`.
     current: AtomicU32,
+    /// The keeper has tried to create the spare, and the disk was full.
+    no_room: AtomicBool,
     changed: Notify,
 }
 
@@ -25,6 +27,7 @@ impl<T> Spare<T> {
         Spare {
             next: Mutex::new(next),
             current: AtomicU32::new(current),
+            no_room: AtomicBool::new(false),
             changed: Notify::new(),
         }
     }
@@ -68,11 +71,22 @@ impl<T> Spare<T> {
         self.changed.notify_one();
     }
 
+    /// Tells the writer that the spare could not be created.
+    pub(super) fn note_no_room(&self) {
+        self.no_room.store(true, Ordering::Release);
+        self.changed.notify_one();
+    }
+
+    /// Whether `note_no_room` was called since this was last asked.
+    pub(super) fn take_no_room(&self) -> bool {
+        self.no_room.swap(false, Ordering::AcqRel)
+    }
+
     pub(super) fn peek<A>(&self, look: impl FnOnce(Option<&T>) -> A) -> A {
         look(self.next.lock().as_deref())
     }
 
-    /// Waits until a spare was put here or `wake` was called since the last wait.
+    /// Waits until `put`, `note_no_room` or `wake` was called since the last wait.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
     }

@@ -12,6 +12,8 @@
 //!   would succeed without them. The log has failed, and what was not acknowledged never will be;
 //! * a segment is sealed and fsynced before the next one is written to, and a meta segment begins with standing
 //!   records;
+//! * on a full disk frames and moved items are refused. Entries and votes wait for room, because an error would end
+//!   their Raft instance; they are refused only when the log is closed;
 //! * an idle stream ends with an empty batch, whose header states up to where everything was durable.
 
 use std::collections::VecDeque;
@@ -184,6 +186,16 @@ impl Writer {
             job,
         }));
         if !self.first_fits() {
+            // Before the seal, so that this segment stays open for what still fits.
+            if self.stream == Stream::Blob {
+                match self.wait_for_spare().await {
+                    Err(LogError::Full) => {
+                        self.refuse_items();
+                        return Ok(());
+                    }
+                    waited => waited?,
+                }
+            }
             self.roll().await?;
         }
 
@@ -408,8 +420,8 @@ impl Writer {
 
     /// Takes the spare. Waits for it if the keeper has none, because the disk is full or slow.
     async fn next_segment(&mut self) -> Result<Arc<Segment>, LogError> {
-        let state = self.shared.stream(self.stream);
         loop {
+            let state = self.shared.stream(self.stream);
             // Counted before it is taken: what is left must not seem to be nothing in between, because deletes would be refused.
             let length = state.spare.peek(|spare| spare.map_or(0, |it| it.length));
             state.left.store(length, Ordering::Release);
@@ -421,14 +433,43 @@ impl Writer {
                 );
                 return Ok(spare);
             }
+            self.wait_for_spare().await?;
+        }
+    }
+
+    /// Waits until there is a spare. `Full`: the keeper found no room for one, and this stream does not wait for that.
+    async fn wait_for_spare(&mut self) -> Result<(), LogError> {
+        let state = self.shared.stream(self.stream);
+        let is_there = || state.spare.peek(|spare| spare.is_some());
+        if is_there() {
+            return Ok(());
+        }
+        // An earlier attempt does not count: room may have been freed since.
+        state.spare.take_no_room();
+        self.shared.wake_keeper.notify_one();
+        while !is_there() {
             if let Some(error) = self.shared.failure() {
                 return Err(error);
             }
             if self.shared.abandoned() {
                 return Err(LogError::Closed);
             }
-            self.shared.wake_keeper.notify_one();
+            let gives_up = self.stream == Stream::Blob || state.queue.is_closed();
+            if state.spare.take_no_room() && gives_up {
+                return Err(LogError::Full);
+            }
             state.spare.changed().await;
+        }
+        Ok(())
+    }
+
+    /// Fails the jobs that have records left to write. Those of their records that are written already get no place, as after a crash.
+    fn refuse_items(&mut self) {
+        for pending in std::mem::take(&mut self.backlog) {
+            match pending.job.drafts.is_empty() {
+                true => self.backlog.push_back(pending),
+                false => pending.job.fail(&LogError::Full),
+            }
         }
     }
 

@@ -28,6 +28,8 @@ mod cluster_tests;
 mod copies_tests;
 mod exclusion;
 mod footprint;
+#[cfg(test)]
+mod full_disk_tests;
 mod gateways;
 mod heard;
 #[cfg(test)]

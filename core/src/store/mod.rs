@@ -461,6 +461,7 @@ pub(crate) fn items_of(run: &ChunkRun) -> impl Iterator<Item = Item> + '_ {
 pub(crate) fn log_failed(error: LogError) -> KvError {
     match error {
         LogError::Closed => KvError::Unavailable("the node is stopping".to_owned()),
+        LogError::Full => KvError::NoRoom(error.to_string()),
         error => KvError::Unknown(error.to_string()),
     }
 }

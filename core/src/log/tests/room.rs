@@ -122,9 +122,9 @@ fn a_burst_of_deletes_on_a_full_disk_leaves_room_for_votes() {
     });
 }
 
-/// Admission should prevent this. If it happens all the same, writers wait, nothing fails, and nothing is lost.
+/// Admission should prevent this. If it happens all the same, nothing fails, and nothing is lost.
 #[test]
-fn a_writer_without_a_segment_waits_for_room() {
+fn entries_without_a_segment_wait_for_room() {
     let disk = small_disk();
     sim::run(1, async {
         let log = open_with(&disk, options(), CompleteUpTo::default())
@@ -147,6 +147,81 @@ fn a_writer_without_a_segment_waits_for_room() {
         for done in waiting {
             done.await.unwrap().unwrap();
         }
+    });
+}
+
+/// Another program has filled the disk after these frames were admitted. Their uploads must get an answer.
+#[test]
+fn frames_that_find_no_room_are_refused_and_the_log_goes_on() {
+    const LEN: usize = 5000;
+    let disk = small_disk();
+    let written = sim::run(1, async {
+        let opened = open_with(&disk, options(), CompleteUpTo::default()).await;
+        let log = opened.unwrap().log;
+        fill(&disk, 0);
+        // In threes, so that one of the jobs is written in part.
+        let jobs = (0..10).map(|job| (0..3).map(|at| frame(3 * job + at, LEN)).collect());
+        let queued: Vec<_> = jobs.map(|frames| log.append_frames(frames)).collect();
+        let all = futures::future::join(futures::future::join_all(queued), log.sync());
+        let answered = clock::timeout(Duration::from_millis(50), all).await;
+        let (answers, synced) = answered.expect("they wait for room");
+        synced.unwrap();
+        let fitted = answers.iter().take_while(|answer| answer.is_ok()).count();
+        assert_eq!(fitted, 3, "two segments' worth");
+        let is_full = |answer: &Result<_, _>| matches!(answer, Err(LogError::Full));
+        assert!(answers[fitted..].iter().all(is_full), "{answers:?}");
+        let places = answers.into_iter().flatten().flat_map(|job| job.places);
+        let mut written: Vec<(u32, Place)> = (0..).zip(places).collect();
+
+        empty(&disk);
+        written.push((99, log.framed(99, LEN).await.unwrap()));
+        written
+    });
+    reopen(&disk, async |opened| {
+        for (ordinal, place) in written {
+            let read = opened.log.read(place, &frame_item(ordinal)).await;
+            assert_eq!(read.unwrap(), frame(ordinal, LEN).bytes);
+        }
+    });
+}
+
+#[test]
+fn a_log_that_waits_for_room_can_be_closed() {
+    let disk = small_disk();
+    let acknowledged = sim::run(1, async {
+        let opened = open_with(&disk, options(), CompleteUpTo::default()).await;
+        let log = opened.unwrap().log;
+        fill(&disk, 0);
+        let queue = |index| {
+            let (ack, done) = ack();
+            let entries = vec![entry(1, index, 100, 1000)];
+            log.append(G1, entries, ack).unwrap();
+            done
+        };
+        let waiting: Vec<_> = (0..80).map(queue).collect();
+        settle().await;
+        let closed = clock::timeout(Duration::from_millis(50), log.close()).await;
+        assert_eq!(closed.expect("it waits for room"), Err(LogError::Full));
+        let answers = futures::future::try_join_all(waiting).await.unwrap();
+        assert_eq!(answers[79], Err(LogError::Full));
+        answers.iter().take_while(|answer| answer.is_ok()).count()
+    });
+    empty(&disk);
+    reopen(&disk, async |opened| {
+        assert_eq!(opened.log.all(G1).await.unwrap().len(), acknowledged);
+    });
+}
+
+#[test]
+fn closing_writes_what_is_queued_however_many_segments_that_takes() {
+    let disk = small_disk();
+    sim::run(1, async {
+        let opened = open_with(&disk, options(), CompleteUpTo::default()).await;
+        let log = opened.unwrap().log;
+        let written = log.append_frames((0..40).map(|at| frame(at, 5000)).collect());
+        let closed = clock::timeout(Duration::from_secs(5), log.close()).await;
+        closed.expect("it waits for a segment").unwrap();
+        assert_eq!(written.await.unwrap().places.len(), 40);
     });
 }
 
