@@ -299,6 +299,59 @@ fn a_full_member_does_not_stop_the_group() {
     }
 }
 
+/// Small objects would use up the ballast of both, and then nothing could be deleted any more.
+#[test]
+fn two_full_members_refuse_writes_whoever_leads() {
+    for with_room in 1..=3 {
+        Sim::new(40 + with_room).run(async {
+            let world = ThreeNodes::start(40 + with_room).await;
+            world.put(1, "before", LARGE).await;
+            for full in (1..=3).filter(|node| *node != with_room) {
+                world.nodes.fill(full, 64 << 10, Duration::from_secs(20));
+            }
+            clock::sleep(Duration::from_secs(12)).await;
+            for node in 1..=3 {
+                for value in [SMALL, LARGE] {
+                    let refused = world.try_put(node, "refused", value).await;
+                    assert!(matches!(refused, Err(KvError::NoRoom(_))), "{refused:?}");
+                }
+                assert_eq!(world.get(node, "before").await, content(LARGE));
+            }
+            clock::sleep(Duration::from_secs(11)).await;
+            world.put(with_room, "after", SMALL).await;
+            world.settle(Duration::from_secs(60)).await;
+        });
+    }
+}
+
+/// It takes the entries that the others commit for as long as its ballast lasts, and acknowledges none after that.
+#[test]
+fn a_member_whose_ballast_is_used_up_catches_up_when_it_has_room() {
+    Sim::new(50).run(async {
+        let world = ThreeNodes::start(50).await;
+        world.nodes.fill(3, 0, Duration::from_secs(3600));
+        clock::sleep(Duration::from_secs(5)).await;
+        let is_long_and_inline = |value: &u64| (1400..1520).contains(&content(*value).len());
+        let value = (1..).find(is_long_and_inline).unwrap();
+        let applied = async |node| {
+            let groups = world.node(node).status().await.groups;
+            groups.iter().map(|group| group.applied).sum::<u64>()
+        };
+        let mut count = 0;
+        while applied(1).await < applied(3).await + 100 {
+            count += 1;
+            assert!(count < 3000, "it keeps up");
+            world.put(1, &format!("k{count}"), value).await;
+        }
+        assert_eq!(world.get(3, &format!("k{count}")).await, content(value));
+        world.nodes.end_disk_faults();
+        let written = applied(1).await;
+        clock::sleep(Duration::from_secs(15)).await;
+        assert!(applied(3).await >= written);
+        world.settle(Duration::from_secs(60)).await;
+    });
+}
+
 /// A member's fsyncs hang for half a minute. Within seconds other members lead its groups, and reads and writes continue through them. The
 /// writes of its own clients are refused at once, and what they read comes from the others. Afterwards it catches up.
 #[test]

@@ -192,11 +192,13 @@ impl Group {
         Ok(())
     }
 
-    /// Whether this node's disk takes a command of this kind. The leader decides: a member whose disk is full may forward to one whose
-    /// disk is not. `Unavailable`: another node may lead in a moment, and its disk may have room.
+    /// Whether this node's disk, and those of a majority, take a command of this kind. The leader decides: a member whose disk is full
+    /// may forward to one whose disk is not. `Unavailable`: another node may lead or answer in a moment, and its disk may have room.
     pub(crate) fn check_room(&self, kind: WriteKind) -> Result<(), KvError> {
         if self.log.room().admits(kind) {
-            return Ok(());
+            let needs_others = kind == WriteKind::Ordinary && self.peers.is_some();
+            let raft = needs_others.then(|| self.raft()).flatten();
+            return raft.map_or(Ok(()), |raft| raft.check_room_of_others());
         }
         let has_others = || {
             self.raft()

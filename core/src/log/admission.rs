@@ -78,7 +78,7 @@ impl Admission {
 pub enum WriteKind {
     /// It takes room: PUT, open stage, part, copy.
     Ordinary,
-    /// It frees room or helps to: deletes, aborts, releases, checkpoints, compaction; AppendEntries on followers.
+    /// It frees room or helps to: deletes, aborts, releases, checkpoints, compaction.
     Releasing,
     /// Votes and heartbeats.
     Vital,

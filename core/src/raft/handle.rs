@@ -16,12 +16,14 @@ use super::RaftError;
 use super::log::RaftLog;
 use super::network::RaftNetwork;
 use super::pace::Pace;
+use super::room::MembersRoom;
 use super::runtime::paced;
 use super::state_machine::StateMachine;
 use super::types::{Answer, Command, Types, term_of};
 use crate::env::clock::{self, Instant};
 use crate::ids::{GroupId, NodeId};
 use crate::replica::peers::{NoPeers, Peers};
+use crate::types::KvError;
 
 /// For an election, on disks that are not slow (`pace`). Each member draws its own, up to half as long again.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
@@ -69,6 +71,7 @@ pub(crate) struct RaftHandle {
 pub(super) struct AmongOthers {
     pub log: RaftLog,
     pub pace: Arc<Pace>,
+    room: Arc<MembersRoom>,
 }
 
 /// openraft's own text holds all its metrics, with times of the real clock, which no two simulated runs share.
@@ -116,10 +119,12 @@ impl RaftHandle {
     ) -> Result<RaftHandle, RaftError> {
         let config = config(group, may_campaign).validate().map_err(Arc::new)?;
         let pace = Pace::new(log.of_node());
+        let room = Arc::<MembersRoom>::default();
         let among = peers.as_ref().map(|_| {
             Arc::new(AmongOthers {
                 log: log.clone(),
                 pace: pace.clone(),
+                room: room.clone(),
             })
         });
         let network = RaftNetwork {
@@ -127,6 +132,7 @@ impl RaftHandle {
             peers: peers.unwrap_or_else(|| Arc::new(NoPeers)),
             log: log.clone(),
             pace,
+            room,
         };
         let slowdown = among.as_ref().map(|among| among.pace.slowdown.clone());
         let started = openraft::Raft::new(node.0, Arc::new(config), network, log, state);
@@ -262,6 +268,12 @@ impl RaftHandle {
     /// When this member heard another one that leads. `None`: not since it was started.
     pub(crate) fn led_at(&self) -> Option<Instant> {
         self.among.as_ref()?.pace.led_at()
+    }
+
+    /// On the leader, whose own disk has room: whether enough of the others have some, too.
+    pub(crate) fn check_room_of_others(&self) -> Result<(), KvError> {
+        let among = self.among.as_ref();
+        among.map_or(Ok(()), |among| among.room.check(|| self.voters()))
     }
 
     /// The leader, as far as this node knows.

@@ -3,7 +3,7 @@
 //! ```text
 //!   group ──> handle ──> openraft ──> log            entries and votes, durable in the node's log
 //!                                ├──> state_machine  committed entries go to `replica`, snapshots come and go
-//!                                ├──> network, wire  messages to the other members, by `replica::peers`
+//!                                ├──> network, wire  messages to the other members, by `replica::peers`; whose disks are full (`room`)
 //!                                └──> runtime        tasks, and a clock that runs slower where disks are slow (`pace`)
 //!   node::transport ──> handle, wire (answers to the other members' messages)
 //! ```
@@ -16,6 +16,7 @@ pub(crate) mod handle;
 pub(crate) mod log;
 pub(crate) mod network;
 mod pace;
+mod room;
 mod runtime;
 pub(crate) mod state_machine;
 #[cfg(test)]

@@ -26,6 +26,7 @@ use openraft::storage::Snapshot;
 
 use super::log::RaftLog;
 use super::pace::Pace;
+use super::room::MembersRoom;
 use super::state_machine::SnapshotData;
 use super::types::{Committed, RaftVote, Types};
 use super::wire::{
@@ -46,6 +47,7 @@ pub(super) struct RaftNetwork {
     pub peers: Arc<dyn Peers>,
     pub log: RaftLog,
     pub pace: Arc<Pace>,
+    pub room: Arc<MembersRoom>,
 }
 
 /// To one other member.
@@ -55,6 +57,7 @@ pub(super) struct Connection {
     peers: Arc<dyn Peers>,
     log: RaftLog,
     pace: Arc<Pace>,
+    room: Arc<MembersRoom>,
 }
 
 impl RaftNetworkFactory<Types> for RaftNetwork {
@@ -67,6 +70,7 @@ impl RaftNetworkFactory<Types> for RaftNetwork {
             peers: self.peers.clone(),
             log: self.log.clone(),
             pace: self.pace.clone(),
+            room: self.room.clone(),
         }
     }
 }
@@ -83,9 +87,13 @@ impl Connection {
         decode: impl FnOnce(reply::What) -> io::Result<T>,
     ) -> Result<T, RPCError<Types>> {
         let asked = self.peers.ask(self.to, self.group, what, timeout);
-        let answer = asked.await.map_err(unreachable)?;
+        let answer = asked.await.inspect_err(|_| self.room.not_heard(self.to));
+        let answer = answer.map_err(unreachable)?;
         match &answer {
-            reply::What::Appended(appended) => self.pace.heard(self.to, appended.fsync_ms),
+            reply::What::Appended(appended) => {
+                self.pace.heard(self.to, appended.fsync_ms);
+                self.room.heard(self.to, appended.disk_full);
+            }
             reply::What::Voted(voted) => self.pace.heard(self.to, voted.fsync_ms),
             _ => {}
         }

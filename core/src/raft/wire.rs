@@ -111,10 +111,15 @@ fn append_in(append: peer::Append) -> io::Result<AppendEntriesRequest<Types>> {
     })
 }
 
-fn appended_out(response: AppendEntriesResponse<Types>, fsync_ms: u32) -> reply::What {
+fn appended_out(
+    response: AppendEntriesResponse<Types>,
+    fsync_ms: u32,
+    disk_full: bool,
+) -> reply::What {
     use peer::appended::Outcome;
     let mut appended = peer::Appended {
         fsync_ms,
+        disk_full,
         ..peer::Appended::default()
     };
     let outcome = match response {
@@ -237,7 +242,7 @@ impl RaftHandle {
             }
             _ => self.raft().append_entries(request).await?,
         };
-        Ok(appended_out(response, self.fsync_ms()))
+        Ok(appended_out(response, self.fsync_ms(), self.is_disk_full()))
     }
 
     /// See the head of this file.
@@ -265,6 +270,11 @@ impl RaftHandle {
     fn fsync_ms(&self) -> u32 {
         let among = self.among.as_ref();
         among.map_or(0, |among| among.pace.own_ms())
+    }
+
+    fn is_disk_full(&self) -> bool {
+        let among = self.among.as_ref();
+        among.is_some_and(|among| !among.log.of_node().room().above_soft_mark())
     }
 
     async fn vote(&self, vote: peer::Vote) -> Result<reply::What, RaftError> {
@@ -352,7 +362,7 @@ mod tests {
             AppendEntriesResponse::HigherVote(raft_vote(9, 3, false)),
         ] {
             assert_eq!(
-                appended_in(appended_out(response.clone(), 3)).unwrap(),
+                appended_in(appended_out(response.clone(), 3, false)).unwrap(),
                 response
             );
         }

@@ -237,6 +237,9 @@ pub struct Appended {
     /// How long fsyncs take on the receiver.
     #[prost(uint32, tag = "4")]
     pub fsync_ms: u32,
+    /// The receiver's disk is below the soft mark.
+    #[prost(bool, tag = "5")]
+    pub disk_full: bool,
 }
 /// Nested message and enum types in `Appended`.
 pub mod appended {

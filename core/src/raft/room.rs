@@ -1,0 +1,129 @@
+//! What a leader knows of the disks of the other members. Each says with its answer to an append whether it is below the soft mark.
+//!
+//! Always true: a command that takes room is not proposed while every majority needs a member whose disk is nearly full. It would use up
+//! that member's ballast, and then no delete could be committed either.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::env::clock::{self, Instant};
+use crate::ids::NodeId;
+use crate::types::KvError;
+
+/// What a member said counts for so long. Heartbeats come more often, also on the slowest disks.
+const BELIEVED_FOR: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct MembersRoom {
+    known: Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// Members whose disks are nearly full, and when they said so.
+    full: BTreeMap<NodeId, Instant>,
+    /// Members that did not answer the last message.
+    away: BTreeSet<NodeId>,
+}
+
+impl MembersRoom {
+    pub(super) fn heard(&self, from: NodeId, is_full: bool) {
+        let mut known = self.known.lock();
+        known.away.remove(&from);
+        match is_full {
+            true => known.full.insert(from, clock::now()),
+            false => known.full.remove(&from),
+        };
+    }
+
+    pub(super) fn not_heard(&self, from: NodeId) {
+        self.known.lock().away.insert(from);
+    }
+
+    /// Whether a command that takes room may be proposed. `voters`: two sets during a joint membership change.
+    pub(super) fn check(
+        &self,
+        voters: impl FnOnce() -> Vec<BTreeSet<NodeId>>,
+    ) -> Result<(), KvError> {
+        let mut known = self.known.lock();
+        known.full.retain(|_, at| at.elapsed() < BELIEVED_FOR);
+        if known.full.is_empty() {
+            return Ok(());
+        }
+        let (full, away) = (known.full.keys().copied().collect(), known.away.clone());
+        drop(known);
+        let mut sets = voters().into_iter();
+        sets.try_for_each(|voters| check_majority(&voters, &full, &away))
+    }
+}
+
+/// `Unavailable`: a member with room may answer again in a moment.
+fn check_majority(
+    voters: &BTreeSet<NodeId>,
+    full: &BTreeSet<NodeId>,
+    away: &BTreeSet<NodeId>,
+) -> Result<(), KvError> {
+    let is_majority = |count: usize| 2 * count > voters.len();
+    let (full, with_room) = (voters & full, voters - full);
+    if full.is_empty() || is_majority(with_room.difference(away).count()) {
+        return Ok(());
+    }
+    let full: Vec<String> = full.iter().map(|node| format!("node {}", node.0)).collect();
+    let what = format!("the disk is nearly full on {}", full.join(" and "));
+    Err(match is_majority(with_room.len()) {
+        true => KvError::Unavailable(format!("{what}, and another node does not answer")),
+        false => KvError::NoRoom(format!("{what}; delete something or make it larger")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::sim;
+
+    fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
+        ids.iter().copied().map(NodeId).collect()
+    }
+
+    fn told(checked: Result<(), KvError>) -> &'static str {
+        match checked {
+            Ok(()) => "taken",
+            Err(KvError::NoRoom(_)) => "no room",
+            Err(_) => "later",
+        }
+    }
+
+    #[test]
+    fn a_write_needs_a_majority_that_has_room() {
+        let check = |voters: &[u64], full: &[u64], away: &[u64]| {
+            told(check_majority(&nodes(voters), &nodes(full), &nodes(away)))
+        };
+        assert_eq!(check(&[1, 2, 3], &[2], &[]), "taken");
+        assert_eq!(check(&[1, 2, 3], &[2], &[2]), "taken");
+        assert_eq!(check(&[1, 2, 3], &[2], &[3]), "later");
+        assert_eq!(check(&[1, 2, 3], &[2, 3], &[]), "no room");
+        assert_eq!(check(&[1, 2, 3], &[4, 5], &[2, 3]), "taken", "learners");
+        assert_eq!(check(&[1, 2, 3, 4, 5], &[2, 3], &[]), "taken");
+        assert_eq!(check(&[1, 2, 3, 4, 5], &[2, 3, 4], &[]), "no room");
+    }
+
+    /// This node may lead again much later.
+    #[test]
+    fn a_disk_counts_as_full_until_its_member_says_otherwise_or_nothing_for_a_while() {
+        sim::run(1, async {
+            let room = MembersRoom::default();
+            let joint = || vec![nodes(&[1, 4, 5]), nodes(&[1, 2, 3])];
+            room.heard(NodeId(2), true);
+            room.heard(NodeId(3), true);
+            assert_eq!(told(room.check(joint)), "no room");
+            room.heard(NodeId(3), false);
+            assert_eq!(told(room.check(joint)), "taken");
+            room.not_heard(NodeId(3));
+            assert_eq!(told(room.check(joint)), "later");
+            clock::sleep(BELIEVED_FOR).await;
+            assert_eq!(told(room.check(joint)), "taken");
+        });
+    }
+}
