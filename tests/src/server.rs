@@ -2,6 +2,7 @@
 //!
 //! Always true: the process does not outlive the `Server`.
 
+use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -53,8 +54,13 @@ pub fn free_port() -> u16 {
 impl Setup {
     /// Starts the server and waits until it is ready.
     pub async fn start(&self) -> Result<Server, String> {
+        self.start_under(&[]).await
+    }
+
+    /// As `start`, behind the command line of a program that runs others and gives them its process id.
+    pub async fn start_under(&self, runner: &[String]) -> Result<Server, String> {
         let began = Instant::now();
-        let mut child = self.spawn()?;
+        let mut child = self.spawn(runner)?;
         let stdout = child.stdout.take().ok_or("no stdout")?;
         let line = tokio::task::spawn_blocking(move || {
             let mut line = String::new();
@@ -94,13 +100,16 @@ impl Setup {
         }
     }
 
-    fn spawn(&self) -> Result<Child, String> {
+    fn spawn(&self, runner: &[String]) -> Result<Child, String> {
         let log = std::fs::OpenOptions::new()
             .create(true)
             .append(true)
             .open(self.log());
         let log = log.map_err(|error| format!("{}: {error}", self.log().display()))?;
-        Command::new(&self.binary)
+        let mut line: Vec<&OsStr> = runner.iter().map(OsStr::new).collect();
+        line.push(self.binary.as_os_str());
+        Command::new(line[0])
+            .args(&line[1..])
             .args(["server", "--json"])
             .env("MINIKV_DATA_DIR", &self.data_dir)
             .env("MINIKV_S3_ADDR", "127.0.0.1:0")

@@ -41,9 +41,9 @@ pub fn apart(test: &str) -> Option<PathBuf> {
     let output = String::from_utf8_lossy(&output);
     match code {
         Some(0) => println!("{output}"),
-        None | Some(NOT_POSSIBLE | 126 | 127) => skipped(test, &output),
+        None | Some(NOT_POSSIBLE | 126 | 127) => skipped(test, "root", &output),
         // `unshare` ends with 1 when it has no permission.
-        Some(1) if output.starts_with("unshare") => skipped(test, &output),
+        Some(1) if output.starts_with("unshare") => skipped(test, "root", &output),
         code => panic!("it ended with {code:?}: {output}"),
     }
     None
@@ -56,10 +56,10 @@ pub fn not_possible(what: &str, why: &dyn std::fmt::Display) -> ! {
 }
 
 /// Writes to standard error directly: the test runner hides the output of a passing test.
-pub fn skipped(test: &str, why: &str) {
+pub fn skipped(test: &str, needs: &str, why: &str) {
     let why = why.lines().rfind(|line| !line.is_empty());
     let why = why.unwrap_or("no reason given");
-    let _ = writeln!(std::io::stderr(), "skipped: {test} needs root ({why})");
+    let _ = writeln!(std::io::stderr(), "skipped: {test} needs {needs} ({why})");
 }
 
 /// Runs a program that must succeed.

@@ -17,6 +17,8 @@ use parking_lot::Mutex;
 
 use super::world::{Cluster, verify};
 
+/// An election under load, on a machine that runs other tests, too.
+pub const GOES_ON: Duration = Duration::from_secs(6);
 const NUMBERS: usize = 4;
 /// From the end of a fault until a node serves again.
 const BACK_TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,7 +1,7 @@
 //! Three real servers are one store: any of them may die, hang or lose its disk, and nothing acknowledged is lost.
 //!
 //! `MINIKV_CLUSTER_KILLS` sets how many leaders are killed under load; by default 3. `MINIKV_CLUSTER_FAULTS=full` tries every fault of
-//! the network, and longer pauses.
+//! the network, longer pauses and slower disks.
 
 #![allow(
     clippy::disallowed_methods,
@@ -15,6 +15,7 @@ mod backup;
 mod disks;
 mod export;
 mod faults;
+mod full_disks;
 mod gateway_role;
 mod load;
 mod membership;
@@ -24,7 +25,7 @@ mod partitions;
 #[path = "../notify/receiver.rs"]
 mod receiver;
 mod recover;
-mod slow_and_full;
+mod slow_disks;
 mod upgrade;
 mod world;
 

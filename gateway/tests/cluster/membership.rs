@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use minikv_tests::load::Known;
 use minikv_tests::server::free_port;
 
-use super::world::{Cluster, invitation, set, setup, verify};
+use super::world::{Cluster, fill, invitation, set, setup, verify};
 
 /// A store that ran alone for months becomes the first of three nodes. Its data stays where it is, and then lies on all of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -201,6 +201,24 @@ async fn a_drained_node_can_be_removed_and_nothing_is_lost() {
     cluster.whole().await;
     cluster.kill(0);
     verify(&known, cluster.any()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_copies_become_five_and_then_two_nodes_may_die() {
+    let mut cluster = Cluster::start().await;
+    let known = Known::default();
+    known.create_bucket(&cluster.any().s3()).await.unwrap();
+    fill(cluster.any(), &known, 0).await;
+    let asked = cluster.any().command(&["cluster", "replicas", "5"]);
+    asked.unwrap();
+    cluster.grow().await;
+    cluster.grow().await;
+    cluster.has_copies(5).await;
+    cluster.equal().await;
+    cluster.kill(0);
+    cluster.kill(1);
+    fill(cluster.server(3), &known, 12).await;
+    verify(&known, cluster.server(4)).await;
 }
 
 /// As a Deployment tool starts them: all at once, with the same settings, and again with an empty disk when one was lost.

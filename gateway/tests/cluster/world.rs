@@ -128,12 +128,17 @@ impl Cluster {
 
     /// Waits until every group has three voters, so that any node may die.
     pub async fn whole(&self) {
+        self.has_copies(3).await;
+    }
+
+    /// Waits until every group has so many voters.
+    pub async fn has_copies(&self, copies: usize) {
         let deadline = Instant::now() + Duration::from_secs(60);
         loop {
             let status = self.status();
             let groups = status["groups"].as_array().unwrap();
             let is_whole = |group: &serde_json::Value| {
-                group["settled"] == true && group["placed"].as_array().unwrap().len() == 3
+                group["settled"] == true && group["placed"].as_array().unwrap().len() == copies
             };
             if !groups.is_empty() && groups.iter().all(is_whole) {
                 return;
