@@ -220,37 +220,42 @@ fn damaged_rows_are_replaced_once_the_disk_allows_it() {
     });
 }
 
+/// Stores 30 keys, damages the votes and entries of node 2, and starts it again.
+async fn restart_with_a_damaged_log(world: &ThreeNodes) {
+    for number in 0..30 {
+        world
+            .put(1, &format!("key {number}"), SMALL + 10 * number)
+            .await;
+    }
+    clock::sleep(Duration::from_secs(1)).await;
+    world.nodes.crash(2, None);
+    let disk = world.nodes.disk(2);
+    let mut rotten = 0;
+    for spot in settled(spots(&disk)) {
+        let of_log = [
+            Kind::RecordHeader(Record::Vote),
+            Kind::RecordHead(Record::Vote),
+            Kind::RecordHead(Record::Entry),
+        ];
+        if of_log.contains(&spot.kind) && spot.len > 0 {
+            disk.flip_bit(&spot.path, spot.at, 2).unwrap();
+            rotten += 1;
+        }
+    }
+    assert!(rotten > 10, "{rotten}");
+    world.nodes.start(2);
+    let runs = || world.nodes.running(2).is_some();
+    world.until("node 2 runs", SCRUBBED, runs).await;
+    assert!(world.node(2).ready().is_err(), "it knows what it lost");
+}
+
 /// A member that lost votes and entries takes no part when it starts. The leader repairs it, and afterwards the group can lose another
 /// member.
 #[test]
 fn a_member_with_a_damaged_log_is_repaired_and_votes_again() {
     Sim::new(4).run(async {
         let world = ThreeNodes::start(4).await;
-        for number in 0..30 {
-            world
-                .put(1, &format!("key {number}"), SMALL + 10 * number)
-                .await;
-        }
-        clock::sleep(Duration::from_secs(1)).await;
-        world.nodes.crash(2, None);
-        let disk = world.nodes.disk(2);
-        let mut rotten = 0;
-        for spot in settled(spots(&disk)) {
-            let of_log = [
-                Kind::RecordHeader(Record::Vote),
-                Kind::RecordHead(Record::Vote),
-                Kind::RecordHead(Record::Entry),
-            ];
-            if of_log.contains(&spot.kind) && spot.len > 0 {
-                disk.flip_bit(&spot.path, spot.at, 2).unwrap();
-                rotten += 1;
-            }
-        }
-        assert!(rotten > 10, "{rotten}");
-        world.nodes.start(2);
-        let runs = || world.nodes.running(2).is_some();
-        world.until("node 2 runs", SCRUBBED, runs).await;
-        assert!(world.node(2).ready().is_err(), "it knows what it lost");
+        restart_with_a_damaged_log(&world).await;
         let ready = || world.node(2).ready().is_ok();
         world.until("node 2 takes part", SCRUBBED, ready).await;
         assert!(
@@ -271,9 +276,29 @@ fn a_member_with_a_damaged_log_is_repaired_and_votes_again() {
         // The repair survives a restart.
         world.nodes.crash(2, None);
         world.nodes.start(2);
+        let runs = || world.nodes.running(2).is_some();
         world.until("node 2 runs", SCRUBBED, runs).await;
         world.until("node 2 takes part", SCRUBBED, ready).await;
         assert_eq!(world.get(2, "after").await, content(SMALL));
+    });
+}
+
+/// Seed 8002968: the member's disk hung for longer than a leader keeps the checkpoint that it has offered.
+#[test]
+fn a_repair_whose_checkpoint_is_gone_begins_again_at_once() {
+    Sim::new(4).run(async {
+        let world = ThreeNodes::start(4).await;
+        restart_with_a_damaged_log(&world).await;
+        // Boots are confirmed by now, and the repair has not begun.
+        clock::sleep(Duration::from_millis(200)).await;
+        let stall = Duration::from_secs(15);
+        let hangs = [OpKind::Sync, OpKind::SyncDir].map(|kind| (kind, 1_000_000, Fault::Hang));
+        world.nodes.fail_disk(2, &hangs, stall);
+        clock::sleep(stall).await;
+        let ready = || world.node(2).ready().is_ok();
+        assert!(!ready());
+        let soon = Duration::from_secs(4);
+        world.until("node 2 takes part", soon, ready).await;
     });
 }
 

@@ -313,6 +313,7 @@ pub(crate) struct LeaderCheckpoint {
 }
 
 impl LeaderCheckpoint {
+    /// Asks again until the leader answers, says that the checkpoint is gone, or `LEADER_TIMEOUT` is over.
     async fn ask<T>(
         &self,
         what: ask::What,
@@ -323,9 +324,14 @@ impl LeaderCheckpoint {
             let asked = self
                 .peers
                 .ask(self.from, self.group, what.clone(), PIECE_TIMEOUT);
-            let error = match asked.await.map(&decode) {
-                Ok(Some(answer)) => return Ok(answer),
-                Ok(None) => SnapshotError::Unexpected("no answer to the question".to_owned()),
+            let error = match asked.await {
+                Ok(reply::What::CheckpointGone(_)) => {
+                    return Err(SnapshotError::Gone(self.checkpoint));
+                }
+                Ok(answer) => match decode(answer) {
+                    Some(answer) => return Ok(answer),
+                    None => SnapshotError::Unexpected("no answer to the question".to_owned()),
+                },
                 Err(error) => error.into(),
             };
             if clock::now() >= deadline {

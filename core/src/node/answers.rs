@@ -23,6 +23,7 @@ use crate::ids::{GroupId, NodeId};
 use crate::leader::spread;
 use crate::raft::types::voters_of;
 use crate::repair::completeness;
+use crate::replica::SnapshotError;
 
 /// Questions that concern the node, not one group's member on it.
 pub(super) trait NodeService: Send + Sync {
@@ -51,6 +52,14 @@ pub(super) fn failed(why: impl ToString) -> reply::What {
     reply::What::Failed(peer::Failed {
         why: why.to_string(),
     })
+}
+
+/// Why a part of a checkpoint is not sent.
+fn not_sent(error: SnapshotError) -> reply::What {
+    match error {
+        SnapshotError::Gone(_) => reply::What::CheckpointGone(peer::CheckpointGone {}),
+        error => failed(error),
+    }
 }
 
 /// To a question of a newer build.
@@ -179,6 +188,9 @@ impl Inner {
         };
         match self.member(group) {
             Some(member) => self.answer_for_member(&member, from, boot, what).await,
+            None if matches!(what, ask::What::Piece(_) | ask::What::Payloads(_)) => {
+                reply::What::CheckpointGone(peer::CheckpointGone {})
+            }
             None => failed(format!(
                 "{group} has no member on node {} that runs",
                 self.node.0
@@ -232,11 +244,11 @@ impl Inner {
             ask::What::Touch(asked) => reply::What::Touched(keepalive::for_peer(member, asked)),
             ask::What::Piece(asked) => {
                 let piece = member.replica.outgoing_snapshots.piece(asked).await;
-                piece.map_or_else(failed, reply::What::Piece)
+                piece.map_or_else(not_sent, reply::What::Piece)
             }
             ask::What::Payloads(asked) => {
                 let payloads = member.replica.outgoing_snapshots.payloads(asked).await;
-                payloads.map_or_else(failed, reply::What::Payloads)
+                payloads.map_or_else(not_sent, reply::What::Payloads)
             }
             ask::What::Install(asked) => {
                 if !self.may_take_part(member) {

@@ -114,7 +114,7 @@ pub mod ask {
 pub struct Reply {
     #[prost(
         oneof = "reply::What",
-        tags = "2, 3, 5, 6, 7, 20, 21, 23, 15, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52"
+        tags = "2, 3, 5, 6, 7, 20, 21, 23, 15, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53"
     )]
     pub what: ::core::option::Option<reply::What>,
 }
@@ -178,6 +178,8 @@ pub mod reply {
         GoesOn(super::GoesOn),
         #[prost(message, tag = "52")]
         Backup(super::super::backup::Answer),
+        #[prost(message, tag = "53")]
+        CheckpointGone(super::CheckpointGone),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -654,6 +656,9 @@ pub struct PieceOf {
     #[prost(bytes = "bytes", tag = "1")]
     pub bytes: ::prost::bytes::Bytes,
 }
+/// To `Piece` and `Payloads`: the node does not have that checkpoint any more, and asking again is of no use.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckpointGone {}
 /// Asks for inline payloads that the checkpoint refers to.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Payloads {
