@@ -1,8 +1,8 @@
-//! Disks that are lost, old, or in the wrong machine.
+//! Disks that are lost, damaged, old, or in the wrong machine.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use minikv_tests::load::Known;
 use minikv_tests::server::Setup;
@@ -62,6 +62,54 @@ async fn a_lost_disk_is_replaced_by_an_empty_one() {
     }
     cluster.servers[2] = Some(started.unwrap());
     cluster.whole().await;
+    cluster.kill(0);
+    verify(&known, cluster.server(2)).await;
+}
+
+/// Flips the first bit of the rows in both copies of every run of every group. Returns the number of files.
+fn damage_rows(data_dir: &Path) -> usize {
+    const BLOCK_HEADER: usize = 40;
+    let list = |dir| std::fs::read_dir(dir).unwrap().map(|e| e.unwrap().path());
+    let files = list(data_dir.join("groups")).flat_map(list);
+    let is_run = |path: &PathBuf| path.to_string_lossy().contains(".run");
+    let runs: Vec<PathBuf> = files.filter(is_run).collect();
+    for run in &runs {
+        let mut bytes = std::fs::read(run).unwrap();
+        bytes[BLOCK_HEADER] ^= 1;
+        std::fs::write(run, bytes).unwrap();
+    }
+    runs.len()
+}
+
+/// No copy on that disk has the rows any more. Until it has those of its leaders, the node answers with an error, never wrongly.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_rows_come_back_from_the_other_nodes() {
+    let mut cluster = Cluster::start().await;
+    let known = Known::default();
+    known.create_bucket(&cluster.any().s3()).await.unwrap();
+    fill(cluster.any(), &known, 0).await;
+    cluster.equal().await;
+    // A stop in order writes the rows into runs.
+    let node = cluster.servers[2].take().unwrap();
+    node.terminate().unwrap();
+    assert!(node.ended(Duration::from_secs(30)).await.unwrap().success());
+    assert!(damage_rows(&cluster.setups[2].data_dir) > 0);
+
+    let began = Instant::now();
+    cluster.restart(2).await;
+    verify(&known, cluster.server(0)).await;
+    while let Err(why) = known.verify(&cluster.server(2).s3()).await {
+        assert!(why.contains(": 500 ") || why.contains(": 503 "), "{why}");
+        assert!(began.elapsed() < Duration::from_secs(60), "{why}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    println!(
+        "damaged rows are read {:.1?} after the start",
+        began.elapsed()
+    );
+    let status = cluster.server(2).status().unwrap().to_string();
+    assert!(status.contains("its rows were damaged"), "{status}");
+    cluster.equal().await;
     cluster.kill(0);
     verify(&known, cluster.server(2)).await;
 }

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::world::{Cluster, verify};
 
-/// An election under load, on a machine that runs other tests, too.
+/// The promise is two seconds. The rest is for a machine that runs other tests, too.
 pub const GOES_ON: Duration = Duration::from_secs(6);
 const NUMBERS: usize = 4;
 /// From the end of a fault until a node serves again.

@@ -6,12 +6,9 @@ use std::time::{Duration, Instant};
 
 use super::apart::apart;
 use super::is_full;
-use super::load::Load;
+use super::load::{GOES_ON, Load};
 use super::network::{CUT, Network, Way};
 use super::world::Cluster;
-
-/// The promise is two seconds. The rest is for a machine that runs other tests, too.
-const GOES_ON: Duration = Duration::from_secs(6);
 
 /// What the clients of the node see that led when the fault began.
 #[derive(Clone, Copy, PartialEq, Eq)]

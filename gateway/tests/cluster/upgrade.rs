@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use super::load::Load;
+use super::load::{GOES_ON, Load};
 use super::world::{Cluster, set};
 
 /// See `serve::node_options`: only test builds know it.
 const NEXT_VERSION: &str = "TEST_NEXT_CLUSTER_VERSION";
-/// A node that stops hands over what it leads. The rest is for a machine that runs other tests, too.
-const GOES_ON: Duration = Duration::from_secs(6);
 
 /// Stops a node in order and starts another build on its disk.
 async fn exchange(cluster: &mut Cluster, load: &Load, node: usize, is_next: bool) {
