@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use minikv_core::env::clock;
-use minikv_core::env::sim::{Fault, OpKind, Sim, SimDisk};
+use minikv_core::env::sim::{Fault, Latency, OpKind, Sim, SimDisk};
 use minikv_core::kv::KvError;
 use minikv_core::node::Limits;
 use minikv_tests::client::Ledger;
@@ -299,6 +299,41 @@ fn a_repair_whose_checkpoint_is_gone_begins_again_at_once() {
         assert!(!ready());
         let soon = Duration::from_secs(4);
         world.until("node 2 takes part", soon, ready).await;
+    });
+}
+
+/// Seed 8003766: a leader with a full disk asks while nobody hears it. Disks were slow, so an election timeout is seconds away.
+#[test]
+fn a_leader_asks_for_a_successor_until_one_leads() {
+    Sim::new(7).run(async {
+        let world = ThreeNodes::start(7).await;
+        let leads = |node| world.node(node).replicas().iter().any(|copy| copy.leads);
+        assert!(leads(1) && !leads(2));
+        world.nodes.crash(3, None);
+        let half_a_second = Duration::from_millis(500);
+        world.nodes.disk(1).set_latency(Latency {
+            sync: (half_a_second, half_a_second),
+            ..usual_latency()
+        });
+        // Until the fast disk of node 3 is forgotten.
+        for number in 0..30 {
+            world.put(1, &format!("key {number}"), SMALL).await;
+        }
+        world.nodes.disk(1).set_latency(usual_latency());
+        world.net.cut(1, 2);
+        let fills = async {
+            clock::sleep(half_a_second).await;
+            world.nodes.fill(1, 64 << 10, Duration::from_secs(3));
+            clock::sleep(Duration::from_secs(5)).await;
+        };
+        let unheard = clock::timeout(half_a_second, world.try_put(1, "unheard", SMALL));
+        let (unheard, ()) = futures::join!(unheard, fills);
+        assert!(unheard.is_err());
+        world.net.clear_cuts();
+        // The entry that reaches node 2 now lets its election timeout begin anew.
+        let soon = Duration::from_secs(4);
+        world.until("node 2 leads", soon, || !leads(1)).await;
+        assert_eq!(world.get(2, "key 7").await, content(SMALL));
     });
 }
 

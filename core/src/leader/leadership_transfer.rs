@@ -5,6 +5,7 @@
 //!     ──> do not campaign ──> fsyncs return: as before
 //!   the disk is nearly full ─────> ask the voters until one leads: its disk may have room. Not again before this one had room
 //!   the clock is wrong ──────────> ask the voters whose clocks are right ──> do not campaign, unless nobody else leads
+//!   nobody took over, whatever the reason was ──> ask the voter with most of the log again (`raft::transfer`)
 //! ```
 //! A leader whose fsync hangs still sends heartbeats, and its followers commit what it proposes. But it applies nothing and
 //! answers nobody until the disk returns.
@@ -96,6 +97,10 @@ async fn check(
     wrong_clocks: Option<&BTreeSet<NodeId>>,
 ) -> Option<Asked> {
     let raft = group.raft()?;
+    if let Some(to) = raft.overdue_transfer() {
+        tracing::debug!(group = %group.id, to = to.0, "nobody has taken over: asks again");
+        ask(group, &raft, to).await;
+    }
     let leads = raft.status().leads;
     if group.log.is_stalled() {
         let since = match asked {
@@ -104,11 +109,7 @@ async fn check(
                 raft.set_may_lead(false, true);
                 if leads && let Some(to) = raft.transfer_target() {
                     tracing::warn!(group = %group.id, to = to.0, "the disk hangs: another one is to lead");
-                    // With a timeout: openraft may not answer while the disk hangs.
-                    let asked = clock::timeout(CHECK_INTERVAL, raft.request_transfer(to)).await;
-                    if let Ok(Err(error)) = asked {
-                        tracing::debug!(group = %group.id, %error, "leadership was not transferred");
-                    }
+                    ask(group, &raft, to).await;
                 }
                 clock::now()
             }
@@ -152,6 +153,13 @@ async fn check(
         }
     }
     Some(Asked::DiskFull)
+}
+
+/// With a timeout: openraft may not answer while the disk hangs.
+async fn ask(group: &Group, raft: &RaftHandle, to: NodeId) {
+    if let Ok(Err(error)) = clock::timeout(CHECK_INTERVAL, raft.request_transfer(to)).await {
+        tracing::debug!(group = %group.id, %error, "leadership was not transferred");
+    }
 }
 
 /// The voters besides this node and these.

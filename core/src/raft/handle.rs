@@ -1,6 +1,8 @@
 //! One group's consensus as the rest of the core sees it: write, confirm a read, checkpoint, purge, change members, stop.
 //!
 //! openraft's settings are here, with their reasons.
+//!
+//! Elsewhere: giving the leadership away (`transfer`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,16 +21,15 @@ use super::pace::Pace;
 use super::room::MembersRoom;
 use super::runtime::paced;
 use super::state_machine::StateMachine;
+use super::transfer::LastTransfer;
 use super::types::{Answer, Command, Types, term_of};
-use crate::env::clock::{self, Instant};
+use crate::env::clock::Instant;
 use crate::ids::{GroupId, NodeId};
 use crate::replica::peers::{NoPeers, Peers};
 use crate::types::KvError;
 
 /// For an election, on disks that are not slow (`pace`). Each member draws its own, up to half as long again.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
-/// A node that was asked to lead has this long, before the next one is asked.
-const TRANSFER_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What openraft says of a group.
 #[derive(Clone, Debug)]
@@ -71,6 +72,7 @@ pub(crate) struct RaftHandle {
 pub(super) struct AmongOthers {
     pub log: RaftLog,
     pub pace: Arc<Pace>,
+    pub last_transfer: LastTransfer,
     room: Arc<MembersRoom>,
 }
 
@@ -124,6 +126,7 @@ impl RaftHandle {
             Arc::new(AmongOthers {
                 log: log.clone(),
                 pace: pace.clone(),
+                last_transfer: LastTransfer::default(),
                 room: room.clone(),
             })
         });
@@ -241,22 +244,6 @@ impl RaftHandle {
             .map(ToString::to_string)
     }
 
-    /// The voter that has most of this leader's log. `None`: this node does not lead, or is the only voter.
-    pub(crate) fn transfer_target(&self) -> Option<NodeId> {
-        let watched = self.raft.metrics();
-        let metrics = watched.borrow_watched();
-        let others = metrics.replication.as_ref()?.iter();
-        let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-        let others = others.filter(|(node, _)| **node != metrics.id && voters.contains(node));
-        let best = others.max_by_key(|(_, matched)| matched.as_ref().map(|at| at.index));
-        best.map(|(node, _)| NodeId(*node))
-    }
-
-    /// Asks another voter to lead. Does not wait until it does.
-    pub(crate) async fn request_transfer(&self, to: NodeId) -> Result<(), RaftError> {
-        Ok(self.raft.trigger().transfer_leader(to.0).await?)
-    }
-
     /// Whether this member campaigns when nobody leads, and whether it sends heartbeats while it leads: without them the
     /// others elect another leader.
     pub(crate) fn set_may_lead(&self, may_campaign: bool, may_send_heartbeats: bool) {
@@ -353,46 +340,6 @@ impl RaftHandle {
         let change = ChangeMembers::ReplaceAllVoters(voters.clone());
         let changed = self.raft.change_membership(change, false);
         Ok(changed.await.map(drop)?)
-    }
-
-    /// Asks these nodes to lead, one after the other, those with most of the log first, until one does. False: this node still
-    /// leads.
-    pub(crate) async fn transfer_leadership(&self, to: &BTreeSet<u64>, timeout: Duration) -> bool {
-        let deadline = clock::now() + timeout;
-        let mut known: Vec<(u64, u64)> = {
-            let watched = self.raft.metrics();
-            let metrics = watched.borrow_watched();
-            let index_of = |node: &u64| {
-                let matched = metrics.replication.as_ref()?.get(node)?.as_ref()?;
-                Some(matched.index)
-            };
-            to.iter()
-                .map(|node| (index_of(node).unwrap_or(0), *node))
-                .collect()
-        };
-        known.sort_unstable();
-        let attempt = match &self.among {
-            Some(among) => among.pace.slowdown.stretched(TRANSFER_ATTEMPT_TIMEOUT),
-            None => TRANSFER_ATTEMPT_TIMEOUT,
-        };
-        while let Some((_, node)) = known.pop() {
-            if let Err(error) = self.request_transfer(NodeId(node)).await {
-                tracing::debug!(%error, node, "leadership was not transferred");
-                return false;
-            }
-            // It wins an election, and this node hears of it.
-            let until = deadline.min(clock::now() + attempt);
-            while clock::now() < until {
-                if !self.status().leads {
-                    return true;
-                }
-                clock::sleep(Duration::from_millis(10)).await;
-            }
-            if clock::now() >= deadline {
-                break;
-            }
-        }
-        !self.status().leads
     }
 
     /// The voters as this member knows them: two sets during a joint membership change, none before it knows of any.

@@ -7,7 +7,8 @@
 //!                                └──> runtime        tasks, and a clock that runs slower where disks are slow (`pace`)
 //!   node::transport ──> handle, wire (answers to the other members' messages)
 //! ```
-//! Belongs here: what translates between openraft and the rest of the core, and openraft's settings (`handle`).
+//! Belongs here: what translates between openraft and the rest of the core, openraft's settings (`handle`), and what it
+//! leaves undone when a leader gives way (`transfer`).
 //!
 //! Elsewhere: what callers of a group see (`group`), the group's rows on this node (`replica`), what an entry does (`state`).
 
@@ -21,6 +22,7 @@ mod runtime;
 pub(crate) mod state_machine;
 #[cfg(test)]
 mod suite;
+mod transfer;
 pub(crate) mod types;
 pub(crate) mod wire;
 
