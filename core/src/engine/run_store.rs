@@ -317,15 +317,23 @@ impl RunStore {
         self.sync_dir().await?;
         let current = Current::of(generation, &bytes).encode();
         for twin in copies {
-            let name = current_name(*twin);
-            self.write_file(CURRENT_NEW, &current).await?;
-            let renamed = self
-                .disk
-                .rename(&self.dir.join(CURRENT_NEW), &self.dir.join(&name));
-            renamed.map_err(io_error(format!("rename to {name}")))?;
-            self.sync_dir().await?;
+            self.write_current(&current_name(*twin), &current).await?;
         }
         Ok(())
+    }
+
+    /// Replaces one copy of CURRENT, durably.
+    pub(super) async fn write_current(
+        &self,
+        name: &str,
+        current: &Bytes,
+    ) -> Result<(), EngineError> {
+        self.write_file(CURRENT_NEW, current).await?;
+        let renamed = self
+            .disk
+            .rename(&self.dir.join(CURRENT_NEW), &self.dir.join(name));
+        renamed.map_err(io_error(format!("rename to {name}")))?;
+        self.sync_dir().await
     }
 
     pub(super) async fn sync_dir(&self) -> Result<(), EngineError> {

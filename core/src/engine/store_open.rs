@@ -3,7 +3,9 @@
 //! Always true:
 //! * a store that was there before and is gone is an error, never an empty store;
 //! * nothing is written or removed before the current manifest was read and its name is durable;
-//! * no file is removed that this manifest names.
+//! * no file is removed that this manifest names;
+//! * a copy of CURRENT that a crash left behind catches up before the files that it names are removed. Otherwise it would be of no
+//!   use when the other copy is damaged.
 
 use std::io;
 use std::path::Path;
@@ -28,6 +30,16 @@ pub(super) fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Bytes> {
     let read = file.read_at(&mut content, 0)?;
     content.truncate(read);
     Ok(Bytes::from(content))
+}
+
+/// The manifest in force, and the state of the copies that lead to it.
+struct Found {
+    manifest: Manifest,
+    current: Current,
+    /// A copy of CURRENT that names an earlier generation.
+    behind: Option<String>,
+    /// Every copy of the manifest and of CURRENT is intact and up to date.
+    whole: bool,
 }
 
 impl RunStore {
@@ -77,7 +89,12 @@ impl RunStore {
                 store.remove_orphans(&names);
                 store.switch(|_| {}, RunStore::publish).await?;
             }
-            Some((manifest, whole)) => {
+            Some(Found {
+                manifest,
+                current,
+                behind,
+                whole,
+            }) => {
                 if manifest.kind != kind {
                     return Err(damaged(
                         CURRENT,
@@ -88,6 +105,12 @@ impl RunStore {
                 // undo it, and would need the files of the manifest before. So make it durable before any file is
                 // removed.
                 store.sync_dir().await?;
+                // If the disk refuses, its files go all the same: no later start may fall back behind what this one serves.
+                if let Some(name) = behind
+                    && let Err(error) = store.write_current(&name, &current.encode()).await
+                {
+                    tracing::warn!(%error, dir = %store.dir.display(), "{name} stays behind for now");
+                }
                 store.next_run = AtomicU64::new(manifest.next_run);
                 store.switch.get_mut().attempted = manifest.generation;
                 let runs = manifest
@@ -120,12 +143,12 @@ impl RunStore {
             .collect())
     }
 
-    /// The current manifest, and whether every copy of it and of CURRENT is intact. `None`: a new store.
+    /// `None`: a new store.
     fn find_manifest(
         &self,
         names: &[String],
         if_missing: IfMissing,
-    ) -> Result<Option<(Manifest, bool)>, EngineError> {
+    ) -> Result<Option<Found>, EngineError> {
         let copies: &[bool] = if self.twins { &[false, true] } else { &[false] };
         if !copies
             .iter()
@@ -140,19 +163,12 @@ impl RunStore {
             }
             return Ok(None);
         }
-        let (mut whole, mut best, mut fault) = (true, None::<Current>, None);
+        let (mut whole, mut intact, mut fault) = (true, Vec::new(), None);
         for name in copies.iter().map(|twin| current_name(*twin)) {
             let read = read_file(&*self.disk, &self.dir.join(&name))
                 .map_err(|cause| damaged(&name, cause.to_string()));
             match read.and_then(|bytes| Current::decode(&name, &bytes)) {
-                Ok(current) => {
-                    // A crash may have come between the two renames of a switch. Its manifest is complete, so the
-                    // later one counts.
-                    whole &= best.is_none_or(|best| best.generation == current.generation);
-                    best = best
-                        .filter(|best| best.generation >= current.generation)
-                        .or(Some(current));
-                }
+                Ok(current) => intact.push((name, current)),
                 Err(error @ EngineError::Newer { .. }) => return Err(error),
                 Err(error) => {
                     whole = false;
@@ -163,9 +179,16 @@ impl RunStore {
                 }
             }
         }
-        let Some(current) = best else {
+        // A crash may have come between the two renames of a switch. Its manifest is complete, so the later one counts.
+        let newest = intact.iter().rev().max_by_key(|(_, copy)| copy.generation);
+        let Some(&(_, current)) = newest else {
             return Err(fault.unwrap_or_else(|| damaged(CURRENT, "cannot be read")));
         };
+        let behind = intact
+            .into_iter()
+            .find(|(_, copy)| copy.generation < current.generation);
+        let behind = behind.map(|(name, _)| name);
+        whole &= behind.is_none();
         let mut found = None;
         for name in copies
             .iter()
@@ -191,7 +214,12 @@ impl RunStore {
             }
         }
         match found {
-            Some(manifest) => Ok(Some((manifest, whole))),
+            Some(manifest) => Ok(Some(Found {
+                manifest,
+                current,
+                behind,
+                whole,
+            })),
             None => Err(fault.unwrap_or_else(|| damaged(CURRENT, "names no manifest"))),
         }
     }

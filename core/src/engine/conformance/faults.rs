@@ -129,6 +129,32 @@ fn crash_anywhere_leaves_the_old_checkpoint_or_the_new_one<S: Subject>() {
     }
 }
 
+/// Seed 8004099: the process dies between the two copies of CURRENT, and again while it starts. Then the newer copy rots.
+fn one_copy_of_current_is_enough_after_two_crashes<S: Subject>() {
+    let disk = new_disk();
+    let promises = sim::run(7, workload::<S>(&disk, true));
+    let (current, twin) = (format!("{DIR}/CURRENT"), format!("{DIR}/CURRENT.twin"));
+    let mut tried = 0;
+    for op in promises[1].from_op..disk.op_count() {
+        let killed = disk.state_before(op).unwrap();
+        if killed.contents(&current).unwrap() == killed.contents(&twin).unwrap() {
+            continue;
+        }
+        let promised = promises.iter().rfind(|promise| promise.from_op <= op);
+        killed.record_states(true);
+        let begun = killed.op_count();
+        sim::run(8, async { drop(open::<S>(&killed, true).await) });
+        for again in begun..killed.op_count() {
+            let rotten = killed.state_before(again).unwrap();
+            rotten.flip_bit(&current, 17, 0).unwrap();
+            let context = format!("op {op}, then op {again}");
+            recovered::<S>(&rotten, true, promised.unwrap(), &context);
+            tried += 1;
+        }
+    }
+    assert!(tried > 100, "{tried}");
+}
+
 /// Power fails, or the process dies, at every operation of installing another member's checkpoint. Afterwards there
 /// is the whole old state or the whole new one, and the new one once the call has returned.
 fn crash_anywhere_in_an_install_leaves_the_old_state_or_the_new_one<S: Subject>() {
@@ -493,6 +519,7 @@ fn misdirected_and_failing_reads_are_noticed<S: Subject>() {
 
 on_every_engine![
     crash_anywhere_leaves_the_old_checkpoint_or_the_new_one,
+    one_copy_of_current_is_enough_after_two_crashes,
     crash_anywhere_in_an_install_leaves_the_old_state_or_the_new_one,
     a_power_cut_in_the_open_after_a_kill_loses_no_checkpoint,
     flipped_bit_without_a_twin_is_an_answer_not_a_row,
