@@ -130,7 +130,9 @@ impl LeaderMemory {
             let moved = match known.remove(id) {
                 Some((before, moved)) if before == *highest => moved,
                 Some(_) => now,
-                // Never seen before: idle since this term began, at most.
+                // Its id is the index of the entry that opened it: in this term, since the last look.
+                None if *id > inner.leads_from => now,
+                // Opened before this term.
                 None => since,
             };
             if now.since(moved) >= idle {
@@ -286,6 +288,22 @@ mod tests {
                 [false],
                 "another leader's time counts for nothing"
             );
+        });
+    }
+
+    /// Seed 8005613: a leader of long standing ended every session that it saw for the first time.
+    #[test]
+    fn a_session_is_idle_no_longer_than_it_has_been_open() {
+        run(1, async {
+            let memory = LeaderMemory::new();
+            memory.begin_term(2, 100);
+            let idle = || memory.idle_sessions(&[(7, 1), (150, 0)], 600 * SECOND);
+            clock::sleep(3600 * SECOND).await;
+            assert_eq!(idle(), [7]);
+            clock::sleep(599 * SECOND).await;
+            assert_eq!(idle(), [7]);
+            clock::sleep(SECOND).await;
+            assert_eq!(idle(), [7, 150]);
         });
     }
 
