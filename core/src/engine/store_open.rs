@@ -4,8 +4,8 @@
 //! * a store that was there before and is gone is an error, never an empty store;
 //! * nothing is written or removed before the current manifest was read and its name is durable;
 //! * no file is removed that this manifest names;
-//! * a copy of CURRENT that a crash left behind catches up before the files that it names are removed. Otherwise it would be of no
-//!   use when the other copy is damaged.
+//! * a copy of CURRENT that a crash left behind catches up before the files that it names are removed, unless the disk refuses the
+//!   write. Otherwise it would be of no use when the other copy is damaged.
 
 use std::io;
 use std::path::Path;
@@ -105,7 +105,7 @@ impl RunStore {
                 // undo it, and would need the files of the manifest before. So make it durable before any file is
                 // removed.
                 store.sync_dir().await?;
-                // If the disk refuses, its files go all the same: no later start may fall back behind what this one serves.
+                // If this fails, the older generation is removed all the same: no later start may serve less than this one.
                 if let Some(name) = behind
                     && let Err(error) = store.write_current(&name, &current.encode()).await
                 {

@@ -130,7 +130,7 @@ impl LeaderMemory {
             let moved = match known.remove(id) {
                 Some((before, moved)) if before == *highest => moved,
                 Some(_) => now,
-                // Its id is the index of the entry that opened it: in this term, since the last look.
+                // Opened in this term, since the last look. Its id is the index of that entry.
                 None if *id > inner.leads_from => now,
                 // Opened before this term.
                 None => since,
