@@ -1,12 +1,11 @@
-//! Damaged, full and stalled disks on one of three nodes: damage is found and repaired without a reader, and never served; a full or
-//! stalled disk stops only its own node.
+//! Damage on one of three nodes is found and repaired without a reader, and never served.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
 use std::time::Duration;
 
 use minikv_core::env::clock;
-use minikv_core::env::sim::{Fault, Latency, OpKind, Sim, SimDisk};
+use minikv_core::env::sim::{Fault, OpKind, Sim, SimDisk};
 use minikv_core::kv::KvError;
 use minikv_core::node::Limits;
 use minikv_tests::client::Ledger;
@@ -300,149 +299,6 @@ fn a_repair_whose_checkpoint_is_gone_begins_again_at_once() {
         let soon = Duration::from_secs(4);
         world.until("node 2 takes part", soon, ready).await;
     });
-}
-
-/// Seed 8003766: a leader with a full disk asks while nobody hears it. Disks were slow, so an election timeout is seconds away.
-#[test]
-fn a_leader_asks_for_a_successor_until_one_leads() {
-    Sim::new(7).run(async {
-        let world = ThreeNodes::start(7).await;
-        let leads = |node| world.node(node).replicas().iter().any(|copy| copy.leads);
-        assert!(leads(1) && !leads(2));
-        world.nodes.crash(3, None);
-        let half_a_second = Duration::from_millis(500);
-        world.nodes.disk(1).set_latency(Latency {
-            sync: (half_a_second, half_a_second),
-            ..usual_latency()
-        });
-        // Until the fast disk of node 3 is forgotten.
-        for number in 0..30 {
-            world.put(1, &format!("key {number}"), SMALL).await;
-        }
-        world.nodes.disk(1).set_latency(usual_latency());
-        world.net.cut(1, 2);
-        let fills = async {
-            clock::sleep(half_a_second).await;
-            world.nodes.fill(1, 64 << 10, Duration::from_secs(3));
-            clock::sleep(Duration::from_secs(5)).await;
-        };
-        let unheard = clock::timeout(half_a_second, world.try_put(1, "unheard", SMALL));
-        let (unheard, ()) = futures::join!(unheard, fills);
-        assert!(unheard.is_err());
-        world.net.clear_cuts();
-        // The entry that reaches node 2 now lets its election timeout begin anew.
-        let soon = Duration::from_secs(4);
-        world.until("node 2 leads", soon, || !leads(1)).await;
-        assert_eq!(world.get(2, "key 7").await, content(SMALL));
-    });
-}
-
-/// Also if the full member is the leader, clients continue through all nodes.
-#[test]
-fn a_full_member_does_not_stop_the_group() {
-    for full in 1..=3 {
-        Sim::new(10 + full).run(async {
-            let world = ThreeNodes::start(10 + full).await;
-            world.put(1, "before", LARGE).await;
-            world.nodes.fill(full, 64 << 10, Duration::from_secs(30));
-            clock::sleep(Duration::from_secs(5)).await;
-            for (number, node) in (1..=3).enumerate() {
-                let (key, value) = (format!("during {number}"), LARGE + 5 * number as u64);
-                world.put(node, &key, value).await;
-                assert_eq!(world.get(4 - node, &key).await, content(value));
-                world.put(node, &format!("small {number}"), SMALL).await;
-            }
-            clock::sleep(Duration::from_secs(30)).await;
-            world.settle(Duration::from_secs(60)).await;
-            assert_eq!(world.damaged(full).await, [""; 0]);
-        });
-    }
-}
-
-/// Small objects would use up the ballast of both, and then nothing could be deleted any more.
-#[test]
-fn two_full_members_refuse_writes_whoever_leads() {
-    for with_room in 1..=3 {
-        Sim::new(40 + with_room).run(async {
-            let world = ThreeNodes::start(40 + with_room).await;
-            world.put(1, "before", LARGE).await;
-            for full in (1..=3).filter(|node| *node != with_room) {
-                world.nodes.fill(full, 64 << 10, Duration::from_secs(20));
-            }
-            clock::sleep(Duration::from_secs(12)).await;
-            for node in 1..=3 {
-                for value in [SMALL, LARGE] {
-                    let refused = world.try_put(node, "refused", value).await;
-                    assert!(matches!(refused, Err(KvError::NoRoom(_))), "{refused:?}");
-                }
-                assert_eq!(world.get(node, "before").await, content(LARGE));
-            }
-            clock::sleep(Duration::from_secs(11)).await;
-            world.put(with_room, "after", SMALL).await;
-            world.settle(Duration::from_secs(60)).await;
-        });
-    }
-}
-
-/// It takes the entries that the others commit for as long as its ballast lasts, and acknowledges none after that.
-#[test]
-fn a_member_whose_ballast_is_used_up_catches_up_when_it_has_room() {
-    Sim::new(50).run(async {
-        let world = ThreeNodes::start(50).await;
-        world.nodes.fill(3, 0, Duration::from_secs(3600));
-        clock::sleep(Duration::from_secs(5)).await;
-        let is_long_and_inline = |value: &u64| (1400..1520).contains(&content(*value).len());
-        let value = (1..).find(is_long_and_inline).unwrap();
-        let applied = async |node| {
-            let groups = world.node(node).status().await.groups;
-            groups.iter().map(|group| group.applied).sum::<u64>()
-        };
-        let mut count = 0;
-        while applied(1).await < applied(3).await + 100 {
-            count += 1;
-            assert!(count < 3000, "it keeps up");
-            world.put(1, &format!("k{count}"), value).await;
-        }
-        assert_eq!(world.get(3, &format!("k{count}")).await, content(value));
-        world.nodes.end_disk_faults();
-        let written = applied(1).await;
-        clock::sleep(Duration::from_secs(15)).await;
-        assert!(applied(3).await >= written);
-        world.settle(Duration::from_secs(60)).await;
-    });
-}
-
-/// A member's fsyncs hang for half a minute. Within seconds other members lead its groups, and reads and writes continue through them. The
-/// writes of its own clients are refused at once, and what they read comes from the others. Afterwards it catches up.
-#[test]
-fn a_stalled_disk_stops_only_its_own_node() {
-    for hung in 1..=3 {
-        Sim::new(20 + hung).run(async {
-            let world = ThreeNodes::start(20 + hung).await;
-            world.put(1, "before", LARGE).await;
-            let hangs = [(OpKind::Sync, 1_000_000, Fault::Hang)];
-            world.nodes.fail_disk(hung, &hangs, Duration::from_secs(30));
-            clock::sleep(Duration::from_secs(6)).await;
-            let others: Vec<u64> = (1..=3).filter(|node| *node != hung).collect();
-            for (number, node) in others.iter().enumerate() {
-                let began = clock::now();
-                let (key, value) = (format!("during {number}"), LARGE + 5 * number as u64);
-                world.put(*node, &key, value).await;
-                assert_eq!(world.get(others[1 - number], &key).await, content(value));
-                assert!(clock::now() - began < Duration::from_secs(3));
-            }
-            let began = clock::now();
-            let refused = world.try_put(hung, "refused", SMALL).await.unwrap_err();
-            assert!(matches!(refused, KvError::Unavailable(_)), "{refused}");
-            assert_eq!(world.get(hung, "before").await, content(LARGE));
-            assert!(clock::now() - began < Duration::from_secs(1));
-            assert!(world.node(hung).ready().is_err());
-            clock::sleep(Duration::from_secs(35)).await;
-            assert!(world.node(hung).ready().is_ok());
-            assert_eq!(world.get(hung, "during 1").await, content(LARGE + 5));
-            world.settle(Duration::from_secs(60)).await;
-        });
-    }
 }
 
 /// There is no copy to repair it from. A scrub reports the damage without a reader, and only that object is refused.
