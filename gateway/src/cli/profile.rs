@@ -12,7 +12,8 @@ use std::path::PathBuf;
 
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::target::Keys;
-use crate::config::{Environment, Secret};
+use crate::config::{Environment, Secret, text_file};
+use crate::object::text::Syntax;
 
 /// Settings of one profile, from both files.
 #[derive(Default)]
@@ -38,7 +39,7 @@ impl Profile {
             let Some(path) = place(variable, file, environment) else {
                 continue;
             };
-            let text = match std::fs::read_to_string(&path) {
+            let text = match text_file::read(&path, Syntax::Plain) {
                 Ok(text) => text,
                 Err(cause) if cause.kind() == std::io::ErrorKind::NotFound => continue,
                 Err(cause) => {
@@ -161,5 +162,22 @@ mod tests {
         let fix = |name| profile(name).keys().unwrap_err().fix.unwrap();
         assert!(fix("sso").contains("export-credentials --profile sso"));
         assert_eq!(fix("nobody"), "aws configure --profile nobody");
+    }
+
+    #[test]
+    fn a_profile_is_the_same_from_notepad_and_powershell() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("credentials");
+        let environment =
+            Environment::of(&[("AWS_SHARED_CREDENTIALS_FILE", path.to_str().unwrap())]);
+        let marked =
+            "\u{feff}[default]\r\naws_access_key_id = AK\r\naws_secret_access_key = SK\r\n";
+        let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for saved in [marked.as_bytes(), &wide] {
+            std::fs::write(&path, saved).unwrap();
+            let profile = Profile::read("default", &environment).unwrap();
+            let keys = profile.keys().unwrap();
+            assert_eq!((&*keys.access_key, keys.secret_key.expose()), ("AK", "SK"));
+        }
     }
 }
