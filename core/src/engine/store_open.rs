@@ -79,13 +79,7 @@ impl RunStore {
         let names = store.names()?;
         match store.find_manifest(&names, if_missing)? {
             None => {
-                if let Some(parent) = store.dir.parent() {
-                    store
-                        .disk
-                        .sync_dir(parent)
-                        .await
-                        .map_err(io_error("sync the directory above a new store"))?;
-                }
+                store.sync_own_name().await?;
                 store.remove_orphans(&names);
                 store.switch(|_| {}, RunStore::publish).await?;
             }
@@ -130,6 +124,22 @@ impl RunStore {
             }
         }
         Ok(Arc::new(store))
+    }
+
+    /// Makes the name of a new store's directory durable.
+    async fn sync_own_name(&self) -> Result<(), EngineError> {
+        let Some(parent) = self.dir.parent() else {
+            return Ok(());
+        };
+        let synced = self.disk.sync_dir(parent).await;
+        // Another fsync would not save what this one has lost, so the next attempt must make the directory again. One that has files
+        // stays: it was durable before they were written.
+        if synced.is_err()
+            && let Err(error) = self.disk.remove(&self.dir)
+        {
+            tracing::debug!(%error, dir = %self.dir.display(), "the directory of a new store stays");
+        }
+        synced.map_err(io_error("sync the directory above a new store"))
     }
 
     fn names(&self) -> Result<Vec<String>, EngineError> {

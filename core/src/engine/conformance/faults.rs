@@ -414,6 +414,18 @@ fn two_damaged_twins_repair_each_other_unless_the_same_block_is_hit<S: Subject>(
     });
 }
 
+/// A second fsync would not save the name that the first one has lost.
+fn store_whose_directory_failed_to_sync_is_durable_at_the_next_attempt<S: Subject>() {
+    sim::run(1, async {
+        let disk = new_disk();
+        disk.fail_next(OpKind::SyncDir, Fault::Eio);
+        assert!(S::open(options(&disk, true)).await.is_err());
+        let model = two_runs::<S>(&disk, true).await;
+        let engine: S = open(&disk.after_power_cut(&Choice::None), true).await;
+        assert_eq!(all(&engine), model);
+    });
+}
+
 /// A missing file is damage, never an empty store. With a twin it is written again.
 fn missing_file_is_damage_or_repaired<S: Subject>() {
     sim::run(1, async {
@@ -527,6 +539,7 @@ on_every_engine![
     two_damaged_twins_repair_each_other_unless_the_same_block_is_hit,
     missing_file_is_damage_or_repaired,
     lost_directory_is_not_a_new_store,
+    store_whose_directory_failed_to_sync_is_durable_at_the_next_attempt,
     twins_can_be_switched_on_and_off,
     misdirected_and_failing_reads_are_noticed,
 ];
