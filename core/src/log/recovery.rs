@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   find segments -> find where to begin -> scan and replay -> write the intact records behind D again, fsync
+//!     -> name the unused segments again, fsync
 //!     -> append an opening batch (a new incarnation; meta: with standing records), fsync -> return
 //! ```
 //! D is the durable end: everything before it was fsynced (see `scan`). After a process kill the bytes behind D may

@@ -2,6 +2,7 @@
 //!
 //! Always true:
 //! * the bytes from D to the cut are written again, unchanged and in place, and fsynced before anything follows them;
+//! * nothing is written to a segment before its name is durable;
 //! * the opening batch is the first one with its incarnation, and is durable before the next.
 
 use std::sync::Arc;
@@ -40,6 +41,7 @@ pub(super) async fn resume(
     ends: &mut Vec<StreamEnd>,
 ) -> Result<Tail, LogError> {
     let rewritten = rewrite(segments, &end).await?;
+    name_unused_again(log_dir, segments, end.position).await?;
     ends.push(StreamEnd {
         stream,
         position: end.position,
@@ -136,6 +138,26 @@ async fn rewrite(segments: &SegmentsByNumber, end: &ScanEnd) -> Result<u64, LogE
         segment.file.sync_data().await.map_err(io)?;
     }
     Ok(rewritten)
+}
+
+/// Makes the names of the segments that have nothing before `end` durable. The process that made them may have ended before it
+/// fsynced the directory, or because that failed. Another fsync alone would not save what a failed one has lost, so each name is given
+/// again. A crash in between leaves a draft, which the next start removes.
+async fn name_unused_again(
+    log_dir: &LogDir<'_>,
+    segments: &SegmentsByNumber,
+    end: Position,
+) -> Result<(), LogError> {
+    let LogDir { disk, dir, .. } = log_dir;
+    let first = end.segment() + u32::from(end.offset() > FIRST_BATCH);
+    for (_, segment) in segments.range(first..) {
+        let (path, draft) = (&segment.path, Segment::draft(&segment.path));
+        let io = |error: std::io::Error| io_error("naming again", path, error);
+        disk.rename(path, &draft).map_err(io)?;
+        disk.rename(&draft, path).map_err(io)?;
+    }
+    let synced = disk.sync_dir(dir).await;
+    synced.map_err(|error| io_error("fsyncing", dir, error))
 }
 
 async fn write(

@@ -135,6 +135,11 @@ impl Segment {
         (Segment::name(stream, number) == format!("{name}.seg")).then_some((stream, number))
     }
 
+    /// Where the segment of this path lies until it is whole.
+    pub(super) fn draft(path: &Path) -> PathBuf {
+        path.with_extension("new")
+    }
+
     /// Creates a segment: room, header, name, each durable before the next.
     pub(super) async fn create(
         disk: &dyn Disk,
@@ -160,7 +165,7 @@ impl Segment {
         header: SegmentHeader,
     ) -> Result<Segment, CreateError> {
         let path = dir.join(Segment::name(header.stream, header.number));
-        let new = path.with_extension("new");
+        let new = Segment::draft(&path);
         let written = async {
             let file = disk.open(&new, Open::CreateNew)?;
             file.expect_random_reads();

@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use super::harness::*;
-use crate::env::sim::{self, Choice, SimDisk};
+use crate::env::sim::{self, Choice, Fault, OpKind, SimDisk};
 use crate::log::*;
 
 /// A disk as it was right before an operation, and what was acknowledged by then.
@@ -140,6 +140,57 @@ fn a_crash_while_a_segment_rolls_loses_nothing() {
         .collect();
     let recovered = enumerate(&history, false);
     assert!(recovered > 200, "only {recovered} states");
+}
+
+/// Ends a process at each fsync of the log's directory. The next one fills some segments, and loses power at any moment.
+fn power_cuts_after_a_restart(end_at: impl Fn(&SimDisk, u64)) {
+    let rolling = |group: crate::ids::GroupId| -> Vec<Vec<Step>> {
+        let steps = |n: u64| {
+            let frames = vec![frame(100 * u32::from(group.0) + n as u32, 7000)];
+            vec![append(group, 1, 3 * n, 3, 2600), Step::Frames(frames)]
+        };
+        (0..6).map(steps).collect()
+    };
+    let (before, after) = (rolling(G1), rolling(G2));
+    let undisturbed = disk(1);
+    moments(&undisturbed, &small(), &before);
+    let mut fsyncs = undisturbed.history();
+    fsyncs.retain(|op| op.kind == OpKind::SyncDir && *op.path == *dir());
+    assert!(fsyncs.len() >= 6, "no segment was rolled");
+    for fsync in fsyncs {
+        let (disk, acked) = (disk(1), Acked::default());
+        end_at(&disk, fsync.number);
+        sim::run(2, async {
+            if let Ok(opened) = open_with(&disk, small(), CompleteUpTo::default()).await {
+                // What was acknowledged before the failure is in `acked`.
+                let _ = perform(&opened.log, &before, &acked).await;
+            }
+        });
+        let base = reopen(&disk.after_kill(), async |opened| {
+            check(&opened, &Base::default(), &before, &acked.now()).await
+        });
+        // Or the fsync for the next spare would come in time, by chance.
+        let (slow, late) = (disk.after_kill(), Fault::Delay(Duration::from_secs(1)));
+        slow.fail_rate(OpKind::SyncDir, 1_000_000, late);
+        let moments = moments(&slow, &small(), &after);
+        for moment in moments.iter().filter(|moment| !moment.acked.is_empty()) {
+            let cut = moment.disk.after_power_cut(&Choice::None);
+            reopen(&cut, async |opened| {
+                check(&opened, &base, &after, &moment.acked).await
+            });
+        }
+    }
+}
+
+/// Seed 8007264: the next start took the segment for durable and filled it, and a power cut took it whole.
+#[test]
+fn a_segment_whose_name_failed_to_sync_survives_a_later_power_cut() {
+    power_cuts_after_a_restart(|disk, op| disk.fail_at(op, Fault::Eio));
+}
+
+#[test]
+fn a_segment_that_was_named_right_before_a_kill_survives_a_later_power_cut() {
+    power_cuts_after_a_restart(SimDisk::crash_at);
 }
 
 /// Without an fsync for each batch the unsynced tail is long, and a change of segments lies in it. Whatever a power
