@@ -227,13 +227,16 @@ fn versions_look_as_a_reader_of_plain_keys_sees_them() {
         assert_eq!(world.s3("DELETE", &path, b"").0, 204);
     };
     remove(marker);
+    // Each is read while the version that came back is there. Later it would be told as a delete.
+    let mut events = stream.events(4);
     let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
     assert_eq!(world.s3("PUT", "/demo/a?tagging=", tags.as_bytes()).0, 200);
     let newest = version("two");
     remove(&newest);
+    events.extend(stream.events(1));
     remove(&old);
+    events.extend(stream.events(1));
 
-    let events = stream.events(6);
     let expected = ["put", "put", "delete", "put", "put", "delete"];
     assert_eq!(kinds(&events), expected);
     let revisions = |at: usize| events[at]["revision"].clone();
