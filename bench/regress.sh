@@ -137,7 +137,7 @@ fi
 if [ "$1" = --recorded ]; then
   grep -v '^#' $recorded >"$work/before.txt"
   if ! grep -qxF "$tools" $recorded; then
-    echo "$recorded was counted with other tools: not judged"
+    echo "skipped: $recorded was counted with other tools: not judged"
     limit=1000
   fi
 elif [ "$1" != --record ]; then

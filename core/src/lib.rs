@@ -18,6 +18,8 @@ pub(crate) mod raft;
 pub(crate) mod repair;
 pub(crate) mod replica;
 pub mod shard;
+#[doc(hidden)]
+pub mod skipped;
 pub mod state;
 pub mod steps;
 pub(crate) mod store;

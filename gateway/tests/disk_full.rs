@@ -1,7 +1,7 @@
 //! A full disk: nothing acknowledged is lost, deletes work, and writes work again without a restart.
 //!
 //! The test needs a small file system. As root it mounts a tmpfs in its own mount namespace and runs itself there; otherwise
-//! it prints `skipped: ...`. `tests/disk_full.sh [SIZE]` does the same at full size, as root only. `MINIKV_FULL_DIR` names the
+//! it is reported as skipped. `tests/disk_full.sh [SIZE]` does the same at full size, as root only. `MINIKV_FULL_DIR` names the
 //! file system, `MINIKV_FULL_ROUNDS` says how often it is filled.
 
 #![allow(
@@ -11,7 +11,6 @@
 )]
 #![allow(clippy::unwrap_used)]
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,6 +19,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use http::StatusCode;
 use minikv_tests::load::{BUCKET, Known};
+use minikv_tests::rerun::{self, NOT_POSSIBLE};
 use minikv_tests::s3::{Answer, S3};
 use minikv_tests::server::{self, Server, Setup};
 
@@ -50,10 +50,9 @@ async fn a_disk_full_of_large_objects_loses_none_and_recovers() {
 
 /// Runs the test of this name again, on a tmpfs that only it sees.
 fn on_a_disk_of_its_own(test: &str, size: &str) {
-    const NO_DISK: i32 = 77;
     let dir = tempfile::tempdir().unwrap();
     let script = format!(
-        "mount -t tmpfs -o size={size},mode=700 minikv-disk-full \"$1\" || exit {NO_DISK}; shift; exec \"$@\""
+        "mount -t tmpfs -o size={size},mode=700 minikv-disk-full \"$1\" || exit {NOT_POSSIBLE}; shift; exec \"$@\""
     );
     let ran = Command::new("unshare")
         .args(["--mount", "sh", "-c", &script, "sh"])
@@ -63,30 +62,7 @@ fn on_a_disk_of_its_own(test: &str, size: &str) {
         .env("MINIKV_FULL_DIR", dir.path())
         .env("MINIKV_FULL_ROUNDS", "2")
         .output();
-    let (code, output) = match &ran {
-        Ok(ran) => (
-            ran.status.code(),
-            [&ran.stdout[..], &ran.stderr[..]].concat(),
-        ),
-        Err(error) => (None, error.to_string().into_bytes()),
-    };
-    let output = String::from_utf8_lossy(&output);
-    match code {
-        Some(0) => println!("{output}"),
-        // `unshare` ends with 1 when it has no permission.
-        None | Some(NO_DISK | 126 | 127) => skipped(&output),
-        Some(1) if output.starts_with("unshare") => skipped(&output),
-        code => panic!("on a tmpfs of {size}, it ended with {code:?}: {output}"),
-    }
-}
-
-/// Writes to standard error directly: the test runner hides the output of a passing test.
-fn skipped(why: &str) {
-    let why = why.lines().next().unwrap_or("no reason given");
-    let _ = writeln!(
-        std::io::stderr(),
-        "skipped: no small file system can be mounted here ({why}); as root, tests/disk_full.sh does it"
-    );
+    rerun::check(ran);
 }
 
 async fn fill_and_empty(dir: PathBuf, what: &str, size: u64) {

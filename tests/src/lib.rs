@@ -7,7 +7,8 @@
 //!                             crash (every crash of a few steps), crash_cycles (many crashes in a row),
 //!                             on_disk and damaged (flipped bits)
 //!   a simulated cluster       cluster (nodes, network, clients, faults), invariants (what must hold), planted (bugs to test the tests)
-//!   real processes            server (starts and kills them), s3 (talks to them), load (keeps the history)
+//!   real processes            server (starts and kills them), s3 (talks to them), load (keeps the history),
+//!                             rerun (tests that need their own namespaces)
 //!   rng                       random choices by a seed
 //! ```
 
@@ -30,6 +31,7 @@ pub mod on_disk;
 pub mod oracle;
 pub mod phases;
 pub mod planted;
+pub mod rerun;
 pub mod rng;
 pub mod s3;
 pub mod server;

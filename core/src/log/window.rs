@@ -170,7 +170,7 @@ mod tests {
         let bytes = [Bytes::from(vec![7; 100_000])];
         futures::executor::block_on(file.write_at(&bytes, 0)).unwrap();
         if file.next_data(32 << 20).unwrap().is_some() {
-            println!("skipped: this file system does not tell what was never written");
+            crate::skipped::report("this file system does not report holes");
             return;
         }
         let segment = Segment {

@@ -1,5 +1,5 @@
-//! Runs a test again in a mount and a network namespace that only it sees, with a small file system. Needs root; otherwise it prints
-//! `skipped: …`.
+//! Runs a test again in a mount and a network namespace that only it sees, with a small file system. Needs root; otherwise the test
+//! is reported as skipped.
 //!
 //! Always true: what runs there reaches no network but the one that it makes itself.
 
@@ -8,9 +8,9 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 
+use minikv_tests::rerun::{self, NOT_POSSIBLE};
+
 const DIR: &str = "APART_DIR";
-/// This machine has no namespaces, mounts or network devices for us.
-const NOT_POSSIBLE: i32 = 77;
 
 /// The small file system, if this process is the one that runs apart. Otherwise starts that one, and returns `None` when it has passed.
 pub fn apart(test: &str) -> Option<PathBuf> {
@@ -31,21 +31,7 @@ pub fn apart(test: &str) -> Option<PathBuf> {
         .args(["--exact", test, "--nocapture"])
         .env(DIR, dir.path())
         .output();
-    let (code, output) = match &ran {
-        Ok(ran) => (
-            ran.status.code(),
-            [&ran.stdout[..], &ran.stderr[..]].concat(),
-        ),
-        Err(error) => (None, error.to_string().into_bytes()),
-    };
-    let output = String::from_utf8_lossy(&output);
-    match code {
-        Some(0) => println!("{output}"),
-        None | Some(NOT_POSSIBLE | 126 | 127) => skipped(test, "root", &output),
-        // `unshare` ends with 1 when it has no permission.
-        Some(1) if output.starts_with("unshare") => skipped(test, "root", &output),
-        code => panic!("it ended with {code:?}: {output}"),
-    }
+    rerun::check(ran);
     None
 }
 
@@ -53,13 +39,6 @@ pub fn apart(test: &str) -> Option<PathBuf> {
 pub fn not_possible(what: &str, why: &dyn std::fmt::Display) -> ! {
     let _ = writeln!(std::io::stderr(), "{what}: {why}");
     std::process::exit(NOT_POSSIBLE)
-}
-
-/// Writes to standard error directly: the test runner hides the output of a passing test.
-pub fn skipped(test: &str, needs: &str, why: &str) {
-    let why = why.lines().rfind(|line| !line.is_empty());
-    let why = why.unwrap_or("no reason given");
-    let _ = writeln!(std::io::stderr(), "skipped: {test} needs {needs} ({why})");
 }
 
 /// Runs a program that must succeed.

@@ -3,9 +3,9 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use minikv_core::skipped;
 use minikv_tests::load::BUCKET;
 
-use super::apart::skipped;
 use super::is_full;
 use super::load::{GOES_ON, Load};
 use super::world::Cluster;
@@ -20,7 +20,7 @@ fn strace(fsync: Duration) -> Vec<String> {
     line.split(' ').map(str::to_owned).collect()
 }
 
-/// Says so if it cannot.
+/// Reports the test as skipped if it cannot.
 fn can_slow_disks() -> bool {
     let line = strace(Duration::from_millis(1));
     let tried = Command::new(&line[0]).args(&line[1..]).arg("true").output();
@@ -29,7 +29,7 @@ fn can_slow_disks() -> bool {
         Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
         Err(error) => error.to_string(),
     };
-    skipped("a slow disk", "strace", &why);
+    skipped::report(&format!("needs strace: {why}"));
     false
 }
 

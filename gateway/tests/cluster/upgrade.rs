@@ -33,7 +33,9 @@ async fn exchange(cluster: &mut Cluster, load: &Load, node: usize, is_next: bool
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_is_upgraded_node_by_node_and_can_go_back_until_that_is_ended() {
     if std::env::var_os("MINIKV_BINARY").is_some() {
-        println!("skipped: only a test build can be the next version");
+        minikv_core::skipped::report(
+            "MINIKV_BINARY is set, and only a test build can act as the next version",
+        );
         return;
     }
     let mut cluster = Cluster::start().await;

@@ -92,7 +92,7 @@ fn two_transactions_survive_an_early_abort() {
 #[test]
 fn two_transactions_survive_every_fault_when_searched_thoroughly() {
     if std::env::var_os("MINIKV_MODEL_THOROUGH").is_none() {
-        println!("skipped: MINIKV_MODEL_THOROUGH is not set");
+        crate::skipped::report("MINIKV_MODEL_THOROUGH is not set");
         return;
     }
     let none = Faults::default();
