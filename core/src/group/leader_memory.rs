@@ -38,8 +38,7 @@ struct Inner {
     progress: BTreeMap<StageId, Instant>,
     /// Stages whose chunks this process reads, and how many readers there are.
     pins: BTreeMap<StageId, usize>,
-    /// Stages whose chunks other nodes read, and until when that is believed.
-    remote_pins: BTreeMap<StageId, Instant>,
+    remote_pins: RemotePins,
     /// Sessions: the highest sequence, and since when it has not risen.
     sessions: BTreeMap<u64, (u64, Instant)>,
     /// Undecided transactions, and when they were first seen.
@@ -52,6 +51,32 @@ struct Inner {
     knows_waiting_groups: bool,
 }
 
+/// Stages whose chunks other nodes read.
+#[derive(Default)]
+struct RemotePins {
+    /// When each pin expires. Expired pins stay until the next scan.
+    until: BTreeMap<StageId, Instant>,
+    /// Calls of `pin` before the next scan: as many as the last scan kept, so that a call costs a constant amount on average.
+    calls_until_scan: usize,
+}
+
+impl RemotePins {
+    /// Returns how many pins it scanned.
+    fn pin(&mut self, stage: StageId, now: Instant, until: Instant) -> usize {
+        // Nodes may renew at different intervals: a short pin must not replace a longer one.
+        let known = self.until.entry(stage).or_insert(until);
+        *known = until.max(*known);
+        if self.calls_until_scan > 0 {
+            self.calls_until_scan -= 1;
+            return 0;
+        }
+        let scanned = self.until.len();
+        self.until.retain(|_, until| *until > now);
+        self.calls_until_scan = self.until.len();
+        scanned
+    }
+}
+
 impl LeaderMemory {
     pub(crate) fn new() -> LeaderMemory {
         LeaderMemory {
@@ -61,7 +86,7 @@ impl LeaderMemory {
                 term: 0,
                 progress: BTreeMap::new(),
                 pins: BTreeMap::new(),
-                remote_pins: BTreeMap::new(),
+                remote_pins: RemotePins::default(),
                 sessions: BTreeMap::new(),
                 undecided: BTreeMap::new(),
                 applied_at: VecDeque::new(),
@@ -229,16 +254,14 @@ impl LeaderMemory {
 
     /// Another node reads chunks of this stage, and repeats that within this time.
     pub(crate) fn pin_for(&self, stage: StageId, time: Duration) {
-        let mut inner = self.inner.lock();
         let now = clock::now();
-        inner.remote_pins.retain(|_, until| *until > now);
-        inner.remote_pins.insert(stage, now + time);
+        self.inner.lock().remote_pins.pin(stage, now, now + time);
     }
 
     pub(crate) fn is_pinned(&self, stage: StageId) -> bool {
         crate::planted!("pins-ignored" => return false);
         let inner = self.inner.lock();
-        let remote = inner.remote_pins.get(&stage);
+        let remote = inner.remote_pins.until.get(&stage);
         inner.pins.contains_key(&stage) || remote.is_some_and(|until| *until > clock::now())
     }
 
@@ -268,6 +291,40 @@ mod tests {
             session: 7,
             sequence,
         }
+    }
+
+    fn stage(index: u64) -> StageId {
+        StageId {
+            group: GroupId(1),
+            incarnation: 1,
+            index,
+        }
+    }
+
+    /// A thousand downloads begin every second, and each is pinned for three seconds.
+    #[test]
+    fn new_pin_does_not_scan_all_pins_and_expired_pins_are_dropped() {
+        const PINS: u64 = 20_000;
+        let (mut pins, began, mut scanned) = (RemotePins::default(), clock::now(), 0);
+        for index in 0..PINS {
+            let now = began + Duration::from_millis(index);
+            scanned += pins.pin(stage(index), now, now + 3 * SECOND);
+            assert!(pins.until.len() <= 6_001);
+        }
+        assert!(scanned as u64 <= 2 * PINS, "{scanned}");
+    }
+
+    #[test]
+    fn short_pin_does_not_shorten_a_longer_one() {
+        run(1, async {
+            let memory = LeaderMemory::new();
+            memory.pin_for(stage(1), 180 * SECOND);
+            memory.pin_for(stage(1), 3 * SECOND);
+            clock::sleep(179 * SECOND).await;
+            assert!(memory.is_pinned(stage(1)));
+            clock::sleep(SECOND).await;
+            assert!(!memory.is_pinned(stage(1)));
+        });
     }
 
     /// Even if the clock of the node that began it is an hour ahead.
@@ -313,11 +370,6 @@ mod tests {
         run(1, async {
             let memory = LeaderMemory::new();
             memory.begin_term(2, 100);
-            let stage = |index| StageId {
-                group: GroupId(1),
-                incarnation: 1,
-                index,
-            };
             let (moving, silent) = (stage(7), stage(8));
             let limit = 600 * SECOND;
             for _ in 0..10 {
