@@ -5,7 +5,7 @@
 //!                                                                └──> clean up: forget what the new rows do not name
 //! ```
 //! Always true:
-//! * until the installation nothing changes: reads use the old rows, and after a crash the next start removes the files.
+//! * until the installation no row changes: reads use the old rows, and after a crash the next start removes the files.
 //!   After it everything that the rows name is durable here;
 //! * what can fail for lack of room, or because the leader is gone, happens before openraft is called: there an I/O error would
 //!   end the group on this node;
@@ -216,7 +216,7 @@ impl Group {
                 return clean_up_later(&group.replica, installer);
             }
             match before {
-                // Nothing of it is recorded anywhere: removing its files is enough.
+                // No row names anything of it: removing its files is enough.
                 Progress::Fetching | Progress::Ended(_)
                     if installer.to_clean_up.lock().is_none() =>
                 {

@@ -1,7 +1,9 @@
 //! Receiving a snapshot from another member, and cleaning up after it was installed.
 //!
 //! Always true:
-//! * `receive` changes nothing: what it fetched lies in a directory of its own until openraft installs it;
+//! * `receive` changes no row: the files stay in a directory of their own until openraft installs them;
+//! * it keeps no list of all payloads in memory. A payload of an entry beyond this member's log gets its place as it arrives. If the
+//!   snapshot is never installed, applying that entry replaces the place, or the clean-up after a later snapshot removes it;
 //! * when `receive` returns, the files are durable here, and so are all payloads that their rows name and this copy lacks;
 //! * the directory is removed last. A start that finds it cleans up again.
 //!
@@ -22,7 +24,7 @@ use crate::engine::incoming::{IncomingCheckpoint, ReceivedCheckpoint};
 use crate::engine::manifest::Manifest;
 use crate::engine::{EngineError, View};
 use crate::env::disk::Disk;
-use crate::ids::{PayloadId, StageId, VShard};
+use crate::ids::{ChunkId, PayloadId, StageId, VShard};
 use crate::log::{Hold, Item, OverlayLoan, Place};
 use crate::state::read::{self, Reference};
 
@@ -41,8 +43,8 @@ pub(crate) struct SnapshotDir {
 /// A snapshot that is durable here, with everything that its rows name.
 pub(crate) struct ReceivedSnapshot {
     pub prepared: ReceivedCheckpoint,
-    /// Payloads that were fetched. Their places are recorded right before the installation: until then openraft may truncate
-    /// entries of the log, and forget the same places.
+    /// Fetched payloads of entries that this member's log reaches. Their places are recorded right before the installation: until
+    /// then openraft may truncate those entries, and forget the same places.
     pub payloads: Vec<(Item, Option<Place>)>,
     /// Until then the table of places must not be called complete past them.
     pub _holds: Vec<Hold>,
@@ -50,7 +52,7 @@ pub(crate) struct ReceivedSnapshot {
     pub _loan: Option<OverlayLoan>,
 }
 
-/// Fetches a checkpoint and what it names. Durable when this returns; nothing has changed yet.
+/// Fetches a checkpoint and what it names. Durable when this returns; no row has changed yet.
 pub(crate) async fn receive(
     replica: &Replica,
     source: &dyn SnapshotSource,
@@ -87,11 +89,44 @@ pub(crate) async fn receive(
         }
     }
     let prepared = incoming.finish(true).await?;
-    let (mut payloads, mut holds) = (Vec::new(), Vec::new());
-    let missing = missing_payloads(replica, &prepared.rows())?;
-    let mut rest = crate::planted!("half-installed-snapshot", &missing[..0], &missing[..]);
-    while !rest.is_empty() {
-        let names = &rest[..rest.len().min(MAX_PAYLOADS_ASKED)];
+    let mut received = ReceivedSnapshot {
+        prepared,
+        payloads: Vec::new(),
+        _holds: Vec::new(),
+        _loan: loan,
+    };
+    crate::planted!("half-installed-snapshot" => return Ok(received));
+    fetch_payloads(replica, source, &mut received).await?;
+    Ok(received)
+}
+
+/// The last index that this member has applied or has in its log.
+fn log_end(replica: &Replica) -> u64 {
+    let last = replica.store.log.log_state(replica.id).last;
+    last.map_or(0, |at| at.index).max(replica.applied())
+}
+
+/// Fetches the payloads that the snapshot's rows name and this copy lacks. A payload of an entry that is not applied here counts as
+/// missing, even if the entry is in the log: openraft may truncate or purge the log, and the payload's place goes with it.
+async fn fetch_payloads(
+    replica: &Replica,
+    source: &dyn SnapshotSource,
+    received: &mut ReceivedSnapshot,
+) -> Result<(), SnapshotError> {
+    let (places, applied, end) = (&replica.store.places, replica.applied(), log_end(replica));
+    let named = named_payloads(&received.prepared.rows())?;
+    let (mut unchecked, mut names) = (named.iter(), Vec::new());
+    loop {
+        while names.len() < MAX_PAYLOADS_ASKED
+            && let Some(id) = unchecked.next()
+        {
+            if id.index > applied || places.get(&Item::Payload(id))?.is_none() {
+                names.push(id);
+            }
+        }
+        if names.is_empty() {
+            break;
+        }
         let asked = names.iter().map(|id| peer::PayloadName {
             index: id.index,
             term: id.term,
@@ -101,13 +136,12 @@ pub(crate) async fn receive(
             let what = "payloads were asked for and others came".to_owned();
             return Err(SnapshotError::Unexpected(what));
         }
-        rest = &rest[found.len()..];
         let mut batch = Vec::new();
-        for (id, found) in names.iter().zip(found) {
+        for (id, found) in names.drain(..found.len()).zip(found) {
             match found.what {
-                Some(payload::What::Bytes(bytes)) => batch.push((*id, bytes)),
+                Some(payload::What::Bytes(bytes)) => batch.push((id, bytes)),
                 Some(payload::What::Damaged(what)) => {
-                    let item = Item::Payload(*id);
+                    let item = Item::Payload(id);
                     // Another member may have an undamaged copy: it is fetched when the rows are here.
                     replica
                         .store
@@ -120,64 +154,62 @@ pub(crate) async fn receive(
         }
         let ids: Vec<PayloadId> = batch.iter().map(|(id, _)| *id).collect();
         let written = replica.store.log.append_payloads(batch).await?;
-        let items = ids.into_iter().map(Item::Payload);
-        payloads.extend(items.zip(written.places.into_iter().map(Some)));
-        holds.extend(written.hold);
-    }
-    Ok(ReceivedSnapshot {
-        prepared,
-        payloads,
-        _holds: holds,
-        _loan: loan,
-    })
-}
-
-/// Payloads that rows name and that must be fetched. A payload of an entry that is not applied here counts as missing, even if
-/// the entry lies in the log: openraft may truncate or purge the log, and the payload's place goes with it.
-fn missing_payloads(replica: &Replica, rows: &dyn View) -> Result<Vec<PayloadId>, EngineError> {
-    let applied = replica.applied();
-    let mut missing = Vec::new();
-    for id in named(rows, false)?.payloads.iter() {
-        let here = id.index <= applied && replica.store.places.get(&Item::Payload(id))?.is_some();
-        if !here {
-            missing.push(id);
+        let deferred = received.payloads.len();
+        for (id, place) in ids.into_iter().zip(written.places) {
+            if id.index > end {
+                places.insert(&Item::Payload(id), place)?;
+            } else {
+                received.payloads.push((Item::Payload(id), Some(place)));
+            }
+        }
+        if received.payloads.len() > deferred {
+            received._holds.extend(written.hold);
         }
     }
-    Ok(missing)
+    if log_end(replica) > end {
+        // Truncating the new entries would forget places that were recorded above.
+        let what = "the log grew while the snapshot was being received".to_owned();
+        return Err(SnapshotError::Unexpected(what));
+    }
+    Ok(())
 }
 
-/// What rows name.
-struct AllNamed {
-    payloads: PayloadSet,
-    /// And how many chunks of each.
-    stages: BTreeMap<(VShard, StageId), u32>,
+/// The payloads that the rows of all vshards name.
+fn named_payloads(rows: &dyn View) -> Result<PayloadSet, EngineError> {
+    let mut payloads = PayloadSet::default();
+    read::references_of_all_vshards(rows, &mut |named| {
+        if let Reference::Payload(id) = named {
+            payloads.insert(id);
+        }
+    })?;
+    Ok(payloads)
 }
 
-/// `freed`: including the free list.
-fn named(rows: &dyn View, freed: bool) -> Result<AllNamed, EngineError> {
-    let mut all = AllNamed {
-        payloads: PayloadSet::default(),
-        stages: BTreeMap::new(),
-    };
-    let mut tell = |named: Reference| {
+/// Stages that rows name, with the number of chunks of each.
+#[derive(Default)]
+struct NamedStages(BTreeMap<(VShard, StageId), u32>);
+
+impl NamedStages {
+    fn of_vshard(rows: &dyn View, vshard: VShard) -> Result<NamedStages, EngineError> {
+        let mut stages = NamedStages::default();
+        read::references_of_vshard(rows, vshard, &mut |named| stages.add(named))?;
+        Ok(stages)
+    }
+
+    fn add(&mut self, named: Reference) {
         let (stage, chunks) = match named {
-            Reference::Payload(id) | Reference::FreePayload(id) => {
-                all.payloads.insert(id);
-                return;
-            }
+            Reference::Payload(_) | Reference::FreePayload(_) => return,
             Reference::Stage(vshard, stage) => ((vshard, stage), u32::MAX),
             Reference::Chunks(run) | Reference::Free(run) => ((run.vshard, run.stage), run.count),
         };
-        let known = all.stages.entry(stage).or_default();
+        let known = self.0.entry(stage).or_default();
         *known = chunks.max(*known);
-    };
-    for vshard in 0..=u8::MAX {
-        read::references_of_vshard(rows, VShard(vshard), &mut tell)?;
     }
-    if freed {
-        read::references_of_free_list(rows, &mut tell)?;
+
+    fn contains(&self, chunk: &ChunkId) -> bool {
+        let chunks = self.0.get(&(chunk.vshard, chunk.stage));
+        chunks.is_some_and(|chunks| chunk.ordinal < *chunks)
     }
-    Ok(all)
 }
 
 /// After an installation: forgets what the new rows do not name, then removes the directory into which they were received. Does
@@ -208,7 +240,14 @@ pub(crate) fn remove_received(replica: &Replica) -> io::Result<()> {
 }
 
 fn forget_unnamed(replica: &Replica, upto: u64) -> Result<(), EngineError> {
-    let named = named(&*replica.view(), true)?;
+    let view = replica.view();
+    let (mut payloads, mut freed) = (named_payloads(&*view)?, NamedStages::default());
+    read::references_of_free_list(&*view, &mut |named| match named {
+        Reference::FreePayload(id) => payloads.insert(id),
+        named => freed.add(named),
+    })?;
+    // Frames are sorted by vshard, so only the stages of one vshard are in memory at a time.
+    let (mut vshard, mut stages) = (None, NamedStages::default());
     let places = &replica.store.places;
     let mut after = None;
     loop {
@@ -216,16 +255,17 @@ fn forget_unnamed(replica: &Replica, upto: u64) -> Result<(), EngineError> {
         for item in &page {
             let garbage = match item {
                 Item::Payload(id) => {
-                    id.group == replica.id && id.index <= upto && !named.payloads.contains(id)
+                    id.group == replica.id && id.index <= upto && !payloads.contains(id)
                 }
-                Item::Frame { chunk, .. } => {
-                    chunk.stage.group == replica.id
-                        && chunk.stage.index <= upto
-                        && named
-                            .stages
-                            .get(&(chunk.vshard, chunk.stage))
-                            .is_none_or(|chunks| chunk.ordinal >= *chunks)
+                Item::Frame { chunk, .. }
+                    if chunk.stage.group == replica.id && chunk.stage.index <= upto =>
+                {
+                    if vshard.replace(chunk.vshard) != Some(chunk.vshard) {
+                        stages = NamedStages::of_vshard(&*view, chunk.vshard)?;
+                    }
+                    !stages.contains(chunk) && !freed.contains(chunk)
                 }
+                Item::Frame { .. } => false,
             };
             if garbage {
                 places.remove(item)?;
