@@ -9,6 +9,7 @@ pub mod engine;
 pub mod env;
 pub mod group;
 pub mod ids;
+pub mod jobs;
 pub mod kv;
 pub(crate) mod leader;
 pub mod log;

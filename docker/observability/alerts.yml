@@ -43,6 +43,13 @@ groups:
         annotations:
           summary: "An fsync takes {{ $value | humanizeDuration }} on {{ $labels.instance }}"
           description: "Every write waits for one. Look for other programs on that disk, and at its health."
+      - alert: MinikvJobFailing
+        expr: minikv_job_failing > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The background job {{ $labels.name }} keeps failing on {{ $labels.instance }}"
+          description: "`minikv status` on that node shows the error."
       - alert: MinikvQuotaNearlyUsed
         expr: max by (tenant) (minikv_tenant_used_bytes) > 0.95 * max by (tenant) (minikv_tenant_limit_bytes)
         for: 15m

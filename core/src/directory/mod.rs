@@ -38,6 +38,8 @@ use crate::types::{
 
 /// How often a command is planned anew because something changed meanwhile.
 const MAX_REPLANS: usize = 16;
+/// Buckets per read of group 0.
+const BUCKET_PAGE: usize = 256;
 
 impl Router {
     pub(crate) async fn bucket(&self, name: &str) -> Result<Option<Bucket>, KvError> {
@@ -54,21 +56,24 @@ impl Router {
 
     /// All buckets of a tenant, by name.
     pub(crate) async fn buckets(&self, tenant: TenantId) -> Result<Vec<Bucket>, KvError> {
-        let look = |view: &dyn View| {
-            let own = read::buckets(view, "").filter(|bucket| {
-                bucket
-                    .as_ref()
-                    .map_or(true, |bucket| bucket.tenant == tenant)
-            });
-            own.collect()
-        };
-        self.directory()?.query(look).await
+        let mut buckets = self.all_buckets().await?;
+        buckets.retain(|bucket| bucket.tenant == tenant);
+        Ok(buckets)
     }
 
-    /// The buckets of all tenants, by name.
+    /// The buckets of all tenants, by name. They are read in pages, because a read through another node is limited in size.
     pub(crate) async fn all_buckets(&self) -> Result<Vec<Bucket>, KvError> {
-        let look = |view: &dyn View| read::buckets(view, "").collect();
-        self.directory()?.query(look).await
+        let mut all: Vec<Bucket> = Vec::new();
+        loop {
+            let after = all.last().map_or("", |bucket| &bucket.name);
+            let look = |view: &dyn View| read::buckets(view, after).take(BUCKET_PAGE).collect();
+            let page: Vec<Bucket> = self.directory()?.query(look).await?;
+            let is_last = page.len() < BUCKET_PAGE;
+            all.extend(page);
+            if is_last {
+                return Ok(all);
+            }
+        }
     }
 
     pub(crate) async fn create_bucket(

@@ -35,6 +35,7 @@ pub use crate::types::*;
 
 use self::changed::LookOut;
 use crate::ids::{BucketId, TenantId};
+use crate::jobs::Jobs;
 use crate::shard::router::Router;
 use crate::state::read;
 use crate::store::Store;
@@ -87,6 +88,11 @@ impl Kv {
     /// Milliseconds since 1970, by this node's clock, or by those of the majority of the cluster if this one is wrong.
     pub fn now_ms(&self) -> u64 {
         self.router().cluster_cache.now_ms()
+    }
+
+    /// The background jobs of this node.
+    pub fn jobs(&self) -> &Jobs {
+        &self.router().jobs
     }
 
     // ---- buckets ----

@@ -176,13 +176,11 @@ impl Walker {
         Ok(())
     }
 
-    /// The buckets with rules, read from the directory.
+    /// The buckets with rules. They are read from group 0, which this node may not host.
     async fn buckets(&self, router: &Router) -> Result<Vec<(Bucket, Arc<dyn Rules>)>, KvError> {
-        let view = router.directory()?.read().await?;
         let mut found = Vec::new();
         let mut trouble = Vec::new();
-        for bucket in read::buckets(&*view, "") {
-            let bucket = bucket.map_err(unreadable)?;
+        for bucket in router.all_buckets().await? {
             match self.lifecycle.rules(&bucket) {
                 Ok(None) => {}
                 Ok(Some(rules)) => found.push((bucket, rules)),

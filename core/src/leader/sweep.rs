@@ -22,15 +22,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use minikv_proto::entry as wire;
 
 use crate::engine::unreadable;
 use crate::env::clock;
 use crate::group::Group;
 use crate::ids::TxnId;
+use crate::jobs::Progress;
 use crate::shard::router::Router;
 use crate::state::answer::{Answer, Done};
 use crate::state::entry::Body;
+use crate::state::free_list::MAX_RELEASED;
 use crate::state::intent::TxnState;
 use crate::state::read;
 use crate::txn::resolver;
@@ -46,21 +49,25 @@ pub(crate) struct SweepLimits {
     pub session_idle: Duration,
 }
 
-/// Stages, items or uploads in one entry. Each needs a few engine operations, and an entry may have a thousand.
+/// Stages or uploads in one entry. Each needs a few engine operations, and an entry may have a thousand.
 const BATCH: usize = 32;
-/// Items of the free list that are read together.
-const PAGE: usize = 4096;
+/// Items of the free list that are read and released together: eight entries, which share their fsyncs.
+const RELEASE_PAGE: usize = 8 * MAX_RELEASED;
+/// Pages that one sweep releases in one group. A long free list must not delay other groups and transactions.
+const MAX_RELEASE_PAGES: usize = 16;
 /// Entries of one kind of bulk work in one sweep. The next sweep goes on.
 const MAX_BULK_ENTRIES: usize = 10_000;
 /// A transaction that this leader has seen undecided for so long has lost its driver.
 const TXN_AGE: Duration = Duration::from_secs(10);
 
 /// Sweeps every group that this node leads, once.
-pub(crate) async fn round(router: &Arc<Router>, limits: &SweepLimits) -> Result<(), KvError> {
-    let mut first_error = None;
+pub(crate) async fn round(router: &Arc<Router>, limits: &SweepLimits) -> Result<Progress, KvError> {
+    let (mut progress, mut first_error) = (Progress::Idle, None);
     for group in router.groups.all() {
-        if let Err(error) = one(router, &group, limits).await {
-            first_error.get_or_insert(error);
+        match one(router, &group, limits).await {
+            Ok(Progress::Busy) => progress = Progress::Busy,
+            Ok(Progress::Idle) => {}
+            Err(error) => _ = first_error.get_or_insert(error),
         }
     }
     let leads_directory = router.directory().is_ok_and(|group| group.leads());
@@ -75,18 +82,21 @@ pub(crate) async fn round(router: &Arc<Router>, limits: &SweepLimits) -> Result<
         // A new leader asks all groups first.
         directory.replica.dealt.lock().clear();
     }
-    first_error.map_or(Ok(()), Err)
+    first_error.map_or(Ok(progress), Err)
 }
 
-async fn one(router: &Arc<Router>, group: &Group, limits: &SweepLimits) -> Result<(), KvError> {
-    let leads = group.leads();
-    if !leads {
-        return Ok(());
+async fn one(
+    router: &Arc<Router>,
+    group: &Group,
+    limits: &SweepLimits,
+) -> Result<Progress, KvError> {
+    if !group.leads() {
+        return Ok(Progress::Idle);
     }
     // An error is returned at the end: a participant that cannot be reached does not delay the rest.
     let finished = finish_transactions(router, group).await;
     if group.has_unreadable_rows() {
-        return finished;
+        return finished.map(|()| Progress::Idle);
     }
     abandon_stages(group, limits).await?;
     let now_ms = clock::wall_ms();
@@ -94,9 +104,9 @@ async fn one(router: &Arc<Router>, group: &Group, limits: &SweepLimits) -> Resul
         expire_uploads(group, limits, now_ms).await?;
     }
     free_uploads(group).await?;
-    release(group, limits).await?;
+    let progress = release(group, limits).await?;
     end_sessions(group, limits).await?;
-    finished
+    finished.map(|()| progress)
 }
 
 /// Puts the parts of ended uploads on the free list, a few with each entry.
@@ -195,18 +205,19 @@ async fn expire_uploads(group: &Group, limits: &SweepLimits, now_ms: u64) -> Res
 }
 
 /// Releases bytes that were freed long enough ago and that nobody reads.
-async fn release(group: &Group, limits: &SweepLimits) -> Result<(), KvError> {
+async fn release(group: &Group, limits: &SweepLimits) -> Result<Progress, KvError> {
     let applied = group.replica.applied();
     let rested = group.memory.applied_before(applied, limits.release_after);
     let before = crate::planted!("released-at-once", Some(u64::MAX), rested);
     if before.is_none() {
-        return Ok(());
+        return Ok(Progress::Idle);
     }
-    loop {
+    // Each page starts where the last one ended, so that it does not scan the tombstones of released items.
+    let mut from = 0;
+    for _ in 0..MAX_RELEASE_PAGES {
         let view = group.read().await?;
         let mut due = Vec::new();
-        let mut more = false;
-        for item in read::free_list(&*view, 0) {
+        for item in read::free_list(&*view, from) {
             let item = item.map_err(unreadable)?;
             let is_due = crate::planted!(
                 "released-by-the-wall-clock",
@@ -223,22 +234,28 @@ async fn release(group: &Group, limits: &SweepLimits) -> Result<(), KvError> {
                     ordinal: item.ordinal,
                 });
             }
-            if due.len() == PAGE {
-                more = true;
+            if due.len() == RELEASE_PAGE {
+                from = item.index;
                 break;
             }
         }
         drop(view);
-        for some in due.chunks(BATCH) {
-            let body = Body::Release(wire::Release {
-                items: some.to_vec(),
-            });
-            group.propose_idempotent(body).await?;
+        let entries = due.chunks(MAX_RELEASED).map(|items| {
+            let items = items.to_vec();
+            group.propose_idempotent(Body::Release(wire::Release { items }))
+        });
+        for answer in join_all(entries).await {
+            match answer? {
+                Answer::Done(_) => {}
+                Answer::Refused(refusal) => return Err(refusal.into()),
+                Answer::TryAgain(_) => return Ok(Progress::Idle),
+            }
         }
-        if !more {
-            return Ok(());
+        if due.len() < RELEASE_PAGE {
+            return Ok(Progress::Idle);
         }
     }
+    Ok(Progress::Busy)
 }
 
 fn is_read(group: &Group, content: &Content) -> bool {

@@ -28,14 +28,16 @@ use std::time::Duration;
 use futures::future::join_all;
 use minikv_proto::{entry as wire, row};
 
-use crate::engine::{EngineError, View};
+use crate::engine::{EngineError, View, unreadable};
 use crate::env::clock;
 use crate::group::Group;
 use crate::group::cluster_cache::ClusterCache;
+use crate::jobs::Jobs;
 use crate::state::answer::{Answer, Done};
 use crate::state::entry::Body;
 use crate::state::read;
 use crate::state::timer::MAX_TIMED_OUT;
+use crate::types::KvError;
 
 /// The longest time to live that a leader counts itself.
 const LONGEST_COUNTED_MS: u64 = 86_400_000;
@@ -106,16 +108,15 @@ impl Now {
 }
 
 /// Runs on every member of a group until it is dropped. Only the leader does something.
-pub(crate) async fn run(group: Arc<Group>, cluster_cache: Arc<ClusterCache>) {
+pub(crate) async fn run(group: Arc<Group>, cluster_cache: Arc<ClusterCache>, jobs: Jobs) {
+    let job = jobs.register_for("ttl-expiry", group.id);
     let mut timers = Timers::default();
     loop {
-        let wait = match round(&group, &cluster_cache, &mut timers).await {
-            Ok(wait) => wait.min(LEADS_CHECK_INTERVAL),
-            Err(error) => {
-                tracing::debug!(group = %group.id, %error, "times to live were not read");
-                LEADS_CHECK_INTERVAL
-            }
+        let Some(wait) = job.report(round(&group, &cluster_cache, &mut timers).await) else {
+            clock::sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
+            continue;
         };
+        let wait = wait.min(LEADS_CHECK_INTERVAL);
         if wait.is_zero() {
             clock::sleep(PAUSE).await;
         } else if clock::timeout(wait, group.replica.timer_set.notified())
@@ -132,7 +133,7 @@ async fn round(
     group: &Group,
     cluster_cache: &ClusterCache,
     timers: &mut Timers,
-) -> Result<Duration, EngineError> {
+) -> Result<Duration, KvError> {
     if !group.leads() {
         *timers = Timers::default();
         return Ok(LEADS_CHECK_INTERVAL);
@@ -152,38 +153,39 @@ async fn round(
     let is_behind = {
         let view = group.replica.view();
         // After the view, so that no timer in it was set later.
-        timers.read(&*view, Now::read(group, cluster_cache))?
+        let now = Now::read(group, cluster_cache);
+        timers.read(&*view, now).map_err(unreadable)?
     };
     let now = Now::read(group, cluster_cache);
     let due = timers.take_due(now, BATCH * MAX_TIMED_OUT);
     let is_full = due.len() == BATCH * MAX_TIMED_OUT;
-    let left = time_out(group, due).await;
+    let (left, result) = time_out(group, due).await;
     timers.try_later(left, now);
+    result?;
     Ok(match is_behind || is_full {
         true => Duration::ZERO,
         false => timers.next_due(Now::read(group, cluster_cache)),
     })
 }
 
-/// Returns those whose keys may be left.
-async fn time_out(group: &Group, due: Vec<Waited>) -> Vec<Waited> {
-    let entries = due.chunks(MAX_TIMED_OUT).map(move |some| async move {
+/// Returns the timers whose keys may be left, and the first error.
+async fn time_out(group: &Group, due: Vec<Waited>) -> (Vec<Waited>, Result<(), KvError>) {
+    let entries = due.chunks(MAX_TIMED_OUT).map(|some| {
         let timers = some.iter().map(|waited| waited.name).collect();
-        let body = Body::TimeOut(wire::TimeOut { timers });
-        match group.propose_idempotent(body).await {
-            Ok(Answer::Done(Done::More(false))) => Vec::new(),
-            Ok(Answer::Done(_) | Answer::TryAgain(_)) => some.to_vec(),
-            Ok(Answer::Refused(refusal)) => {
-                tracing::warn!(group = %group.id, %refusal, "keys whose time is over are still there");
-                some.to_vec()
-            }
-            Err(error) => {
-                tracing::debug!(group = %group.id, %error, "keys whose time is over are still there");
-                some.to_vec()
-            }
-        }
+        group.propose_idempotent(Body::TimeOut(wire::TimeOut { timers }))
     });
-    join_all(entries).await.concat()
+    let answers = join_all(entries).await;
+    let (mut left, mut result) = (Vec::new(), Ok(()));
+    for (some, answer) in due.chunks(MAX_TIMED_OUT).zip(answers) {
+        match answer {
+            Ok(Answer::Done(Done::More(false))) => continue,
+            Ok(Answer::Done(_) | Answer::TryAgain(_)) => {}
+            Ok(Answer::Refused(refusal)) => result = result.and(Err(refusal.into())),
+            Err(error) => result = result.and(Err(error)),
+        }
+        left.extend_from_slice(some);
+    }
+    (left, result)
 }
 
 impl Timers {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::tests::{get, make_bucket, put};
-use super::{Cluster, Founders, Node, NodeOptions, sim_tests};
+use super::{Cluster, Founders, Joining, Node, NodeOptions, sim_tests};
 use crate::engine::Batch;
 use crate::env::sim::{Latency, Scope, SimDisk, SimNet, run};
 use crate::env::{Env, clock, task};
@@ -20,6 +20,7 @@ use crate::types::Bucket;
 pub(super) struct Nodes {
     running: Vec<Arc<Node>>,
     disks: Vec<SimDisk>,
+    pub net: SimNet,
 }
 
 impl Nodes {
@@ -58,7 +59,49 @@ impl Nodes {
         while running.iter().any(|node| node.ready().is_err()) {
             clock::sleep(Duration::from_millis(50)).await;
         }
-        Nodes { running, disks }
+        Nodes {
+            running,
+            disks,
+            net,
+        }
+    }
+
+    /// Three founders and two nodes that joined, after the groups have moved: no node hosts every group.
+    pub(super) async fn five_with_three_replicas(
+        seed: u64,
+        change: impl Fn(&mut NodeOptions),
+    ) -> Nodes {
+        let mut nodes = Nodes::start(seed, 3, |_| {}, &change).await;
+        for this in [4, 5] {
+            let disk = sim_tests::disk(seed + this);
+            let env = Env {
+                disk: disk.env().disk,
+                net: nodes.net.of(this),
+            };
+            let mut options = sim_tests::options();
+            options.cluster = Some(Cluster::Join(Joining {
+                cluster: 7,
+                this,
+                seeds: vec![1, 2, 3],
+            }));
+            change(&mut options);
+            let started = Scope::new(format!("node {this}")).spawn(Node::start(env, options));
+            nodes.running.push(started.await.unwrap().unwrap());
+            nodes.disks.push(disk);
+        }
+        clock::sleep(Duration::from_secs(30)).await;
+        let hosted = nodes.running.iter().map(|node| node.replicas().len());
+        assert_eq!(hosted.sum::<usize>(), 9, "three replicas of three groups");
+        nodes
+    }
+
+    /// Errors of background jobs so far, by node and job.
+    pub(super) fn job_errors(&self) -> Vec<(NodeId, &'static str, u64)> {
+        let by_node = self.running.iter().flat_map(|node| {
+            let jobs = node.router.jobs.statuses().into_iter();
+            jobs.map(|job| (node.identity.node, job.name, job.errors))
+        });
+        by_node.filter(|(.., errors)| *errors > 0).collect()
     }
 
     pub(super) fn node(&self, node: u64) -> &Arc<Node> {
@@ -73,7 +116,8 @@ impl Nodes {
     /// Has a node lead a group.
     pub(super) async fn lead(&self, group: GroupId, node: u64) {
         while !self.raft(node, group).status().leads {
-            let mut members = (1..=self.running.len() as u64).map(|node| self.raft(node, group));
+            let hosts = self.running.iter();
+            let mut members = hosts.filter_map(|node| node.router.groups.find(group)?.raft());
             if let Some(leader) = members.find(|raft| raft.status().leads) {
                 let to = [NodeId(node).0].into();
                 leader

@@ -15,13 +15,14 @@ use super::storage::Storage;
 use super::tests::{get, make_bucket, put};
 use super::{Cluster, Founders, Limits, Node, NodeOptions};
 use crate::env::clock;
-use crate::env::sim::{SimDisk, SimNet, run};
+use crate::env::sim::{Scope, SimDisk, SimNet, run};
 use crate::env::{Env, task};
 use crate::group::Group;
 use crate::ids::{GroupId, NodeId, PayloadId, VShard};
 use crate::log::{Item, LogEntry, LogId};
 use crate::repair::completeness;
 use crate::replica::snapshot_receiver;
+use crate::store::search::Completeness;
 
 const GROUP: GroupId = GroupId(1);
 /// Of entries that only one node has.
@@ -47,25 +48,29 @@ fn disk(seed: u64) -> SimDisk {
     disk
 }
 
+async fn start_founder(this: u64, disk: &SimDisk, net: &SimNet) -> Arc<Node> {
+    let founders = Founders {
+        cluster: 7,
+        this,
+        nodes: vec![1, 2, 3],
+    };
+    let options = NodeOptions {
+        cluster: Some(Cluster::Found(founders)),
+        ..options()
+    };
+    let env = Env {
+        disk: disk.env().disk,
+        net: net.of(this),
+    };
+    Node::start(env, options).await.unwrap()
+}
+
 /// Three nodes that have founded a cluster.
 async fn three_nodes(seed: u64) -> Vec<Arc<Node>> {
     let net = SimNet::new(seed);
     let mut nodes = Vec::new();
     for this in 1..=3 {
-        let founders = Founders {
-            cluster: 7,
-            this,
-            nodes: vec![1, 2, 3],
-        };
-        let options = NodeOptions {
-            cluster: Some(Cluster::Found(founders)),
-            ..options()
-        };
-        let env = Env {
-            disk: disk(seed + this).env().disk,
-            net: net.of(this),
-        };
-        nodes.push(Node::start(env, options).await.unwrap());
+        nodes.push(start_founder(this, &disk(seed + this), &net).await);
     }
     until("the cluster is founded", || {
         nodes.iter().all(|node| node.ready().is_ok())
@@ -259,5 +264,90 @@ fn payloads_of_entries_that_a_snapshot_skipped_are_not_kept() {
             let place = storage.store.places.get(&Item::Payload(payload));
             assert_eq!(place.unwrap(), None, "entry {index}");
         }
+    });
+}
+
+#[test]
+fn start_searches_the_rows_unless_a_clean_shutdown_found_the_copy_complete() {
+    run(5, async {
+        let (net, mut third_disk) = (SimNet::new(5), disk(3));
+        let first = start_founder(1, &disk(1), &net).await;
+        let _second = start_founder(2, &disk(2), &net).await;
+        let start_third = async |disk: &SimDisk| {
+            let (scope, disk, net) = (Scope::new("node 3"), disk.clone(), net.clone());
+            let node = scope.spawn(async move { start_founder(3, &disk, &net).await });
+            let node = node.await.unwrap();
+            clock::sleep(Duration::from_secs(5)).await;
+            (scope, node)
+        };
+        let has_searched = |node: &Node| {
+            group(node).replica.searches.is_complete_since(0) != Completeness::Unknown
+        };
+        let (mut scope, mut third) = start_third(&third_disk).await;
+        let bucket = make_bucket(&first.kv(), "b").await;
+        for (key, len) in [("inline", 100), ("chunks", 5000)] {
+            put(&first.kv(), &bucket, key, Bytes::from(vec![1; len])).await;
+        }
+        until("it has both", || items(&third) == items(&first)).await;
+        // Whether it shuts down cleanly, and whether it lacks items at that time.
+        for (is_clean, lacks) in [(true, false), (true, false), (false, true), (true, true)] {
+            if lacks {
+                for item in items(&third) {
+                    third.store.places.remove(&item).unwrap();
+                }
+                third.store.checkpoint_places().await.unwrap();
+            }
+            if is_clean {
+                if lacks {
+                    // As an installed snapshot does.
+                    group(&third).replica.searches.forget();
+                }
+                third.shutdown(Duration::from_secs(5)).await;
+            }
+            scope.kill();
+            third_disk = third_disk.after_kill();
+            (scope, third) = start_third(&third_disk).await;
+            assert_eq!(has_searched(&third), lacks, "clean: {is_clean}");
+            assert_eq!(items(&third), items(&first), "clean: {is_clean}");
+        }
+    });
+}
+
+#[test]
+fn snapshot_receiver_keeps_only_the_payloads_of_its_own_log_in_memory() {
+    run(6, async {
+        let ahead = Node::start(disk(6).env(), options()).await.unwrap();
+        let (kv, small) = (ahead.kv(), Bytes::from_static(b"inline"));
+        let bucket = make_bucket(&kv, "b").await;
+        let keys: Vec<String> = (0..600).map(|n| format!("key-{n}")).collect();
+        let puts = keys.iter().map(|key| put(&kv, &bucket, key, small.clone()));
+        futures::future::join_all(puts).await;
+        ahead.checkpoint_now().await.unwrap();
+        let node = Node::start(disk(7).env(), options()).await.unwrap();
+        let member = group(&node);
+        member.raft().unwrap().stop().await;
+        member.set_raft(None);
+        let offered = group(&ahead).replica.outgoing_snapshot();
+        let manifest = offered.export().manifest();
+        // The first attempt is abandoned, as after a leader change.
+        for attempt in 0..2 {
+            let received = snapshot_receiver::receive(&member.replica, &*offered, &manifest);
+            let received = received.await.unwrap();
+            assert_eq!((received.payloads.len(), received._holds.len()), (0, 0));
+            if attempt == 0 {
+                snapshot_receiver::remove_received(&member.replica).unwrap();
+            } else {
+                member.replica.install(received).await.unwrap();
+            }
+        }
+        snapshot_receiver::clean_up(&member.replica).await.unwrap();
+        assert_eq!(items(&node), items(&ahead));
+        for item in items(&node) {
+            let copy = node.store.read_item(item).await.unwrap();
+            assert_eq!(copy, ahead.store.read_item(item).await.unwrap());
+        }
+        let segments = node.store.places.segments();
+        let live: u64 = segments.iter().map(|(_, _, live)| live.items).sum();
+        assert_eq!(live, 600, "the first attempt's copies are garbage");
     });
 }

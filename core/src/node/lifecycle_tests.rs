@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::cluster_tests::Nodes;
 use super::tests::{keys, make_bucket, new, put};
 use super::{Limits, Node, NodeOptions};
 use crate::env::sim::{Choice, Latency, Scope, SimDisk, run};
 use crate::env::{clock, random, task};
+use crate::ids::GroupId;
 use crate::kv::Kv;
 use crate::types::lifecycle::{Due, Lifecycle, Rank, Rules, StoredVersion, UnreadableRules};
 use crate::types::{
@@ -54,10 +56,14 @@ impl Rules for OneDay {
     }
 }
 
+pub(super) fn with_short_days(options: &mut NodeOptions) {
+    options.lifecycle = Some(Arc::new(OneDay));
+}
+
 fn options() -> NodeOptions {
     let mut options = NodeOptions::new("/data");
     options.data_groups = 2;
-    options.lifecycle = Some(Arc::new(OneDay));
+    with_short_days(&mut options);
     options.limits = Limits {
         segment_bytes: Some(512 << 10),
         overlay_bytes: 1 << 20,
@@ -266,4 +272,34 @@ async fn versions(kv: &Kv, bucket: &Bucket, prefix: &str) -> usize {
     let page = kv.list(bucket, request).await.unwrap();
     let is_version = |item: &&ListItem| matches!(item, ListItem::Version(_));
     page.items.iter().filter(is_version).count()
+}
+
+#[test]
+fn objects_expire_in_groups_whose_leader_does_not_host_group_0() {
+    run(1, async {
+        let nodes = Nodes::five_with_three_replicas(1, with_short_days).await;
+        let mut outside = Vec::new();
+        for node in 1..=5 {
+            let groups = &nodes.node(node).router.groups;
+            if groups.find(GroupId::DIRECTORY).is_none() {
+                outside.extend(groups.data().map(|group| (group.id, node)));
+            }
+        }
+        assert!(!outside.is_empty());
+        for (group, node) in outside {
+            nodes.lead(group, node).await;
+        }
+        let kv = nodes.node(1).kv();
+        let bucket = with_rules(&kv, "b", Versioning::Off).await;
+        for number in 0..20 {
+            put(&kv, &bucket, &format!("old/{number}"), Bytes::new()).await;
+        }
+        put(&kv, &bucket, "stays", Bytes::new()).await;
+        clock::sleep(Duration::from_millis(3 * DAY_MS)).await;
+        assert_eq!(keys(&kv, &bucket).await, ["stays"]);
+        // No other job depends on a group that its node does not host, either.
+        let before = nodes.job_errors();
+        clock::sleep(Duration::from_secs(5)).await;
+        assert_eq!(nodes.job_errors(), before);
+    });
 }

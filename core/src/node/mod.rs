@@ -3,6 +3,7 @@
 //! ```text
 //!   start, storage      from a directory to groups that answer;  footprint: what a refused start takes back
 //!   running, status     the node while it runs: how it stops, what it tells of itself
+//!   complete_copies     what a clean shutdown records, so that the next start need not search all rows
 //!   transport, answers  questions to the other nodes, and answers to theirs
 //!   gateways            processes that serve clients and hold nothing: what they may ask
 //!   boot/               whose disk this is, and whether this start of it may take part
@@ -24,6 +25,7 @@ mod changes_tests;
 mod cluster;
 #[cfg(test)]
 mod cluster_tests;
+mod complete_copies;
 #[cfg(test)]
 mod copies_tests;
 mod exclusion;
@@ -32,6 +34,8 @@ mod footprint;
 mod full_disk_tests;
 mod gateways;
 mod heard;
+#[cfg(test)]
+mod jobs_tests;
 #[cfg(test)]
 mod lifecycle_tests;
 #[cfg(test)]

@@ -26,6 +26,7 @@ use crate::env::{Env, clock, task};
 use crate::group::checkpoint::{self, Checkpoints};
 use crate::group::registry::Registry;
 use crate::group::{MemberStatus, keepalive};
+use crate::jobs::Progress;
 use crate::kv::Kv;
 use crate::leader::leadership_transfer;
 use crate::leader::lifecycle::Walker;
@@ -229,7 +230,8 @@ impl Node {
 
     /// Abandons, expires and releases everything that is due by now.
     pub async fn sweep_now(&self) -> Result<(), KvError> {
-        sweep::round(&self.router, &self.sweep_limits()).await
+        while sweep::round(&self.router, &self.sweep_limits()).await? == Progress::Busy {}
+        Ok(())
     }
 
     /// Expires everything that lifecycle rules say is due by now.
@@ -261,12 +263,13 @@ impl Node {
         }
     }
 
-    pub(super) fn forget_due(&self) {
+    /// An error in one group does not delay the others.
+    pub(super) fn forget_due(&self) -> Result<(), KvError> {
+        let mut result = Ok(());
         for group in self.router.groups.all() {
-            if let Err(error) = group.replica.forget_due() {
-                tracing::warn!(group = %group.id, %error, "dropped places are not forgotten");
-            }
+            result = result.and(group.replica.forget_due());
         }
+        result.map_err(crate::engine::unreadable)
     }
 
     // ---- the end ----
@@ -282,6 +285,7 @@ impl Node {
         for task in self.tasks.lock().drain(..) {
             task.abort();
         }
+        self.router.jobs.stop();
         self.host.close();
         let written = clock::timeout(deadline, async {
             self.router.background.wait_until_done().await;
@@ -300,6 +304,8 @@ impl Node {
         self.close_transport();
         if let Err(error) = self.log.close().await {
             tracing::warn!(%error, "the log was not closed in order");
+        } else if let Err(error) = self.save_complete_copies().await {
+            tracing::info!(%error, "cannot record which copies are complete; the next start checks them");
         }
         *self.lock.lock() = None;
     }
@@ -331,6 +337,7 @@ impl Drop for Node {
         for task in self.tasks.lock().drain(..) {
             task.abort();
         }
+        self.router.jobs.stop();
         self.host.close();
         self.merger.close();
     }

@@ -222,10 +222,7 @@ async fn open_directory(
     }
     let registry = Arc::new(Registry::new(groups));
     begun.groups = Some(registry.clone());
-    // Nobody remembers what the last run still had to fetch. And what the log lost may include frames that nothing names any more.
-    registry
-        .data()
-        .for_each(|group| group.replica.repair_queue.push_everything());
+    super::complete_copies::schedule_searches(&storage, &options.data_dir, boot.number, &registry);
     for damage in &storage.recovered.damage {
         if let DamageScope::Item(item) = damage.scope
             && is_place_of(&storage.store, &item, damage)

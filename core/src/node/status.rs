@@ -9,6 +9,7 @@ use crate::engine::run_store::BytesWritten;
 use crate::env::disk::Space;
 use crate::group::{Group, MemberStatus};
 use crate::ids::GroupId;
+use crate::jobs::JobStatus;
 use crate::leader::lifecycle::Walker;
 use crate::log::{Stream, StreamMetrics};
 use crate::state::read;
@@ -40,6 +41,8 @@ pub struct NodeStatus {
     pub log_live_bytes: u64,
     /// What lifecycle rules have done since the start.
     pub lifecycle: LifecycleCounts,
+    /// Background jobs, sorted by name.
+    pub jobs: Vec<JobStatus>,
 }
 
 /// One group, as `status` shows it.
@@ -196,6 +199,7 @@ impl Node {
             log_bytes: metrics.log_bytes,
             log_live_bytes: metrics.log_live_bytes,
             lifecycle: self.walker.as_ref().map(Walker::counts).unwrap_or_default(),
+            jobs: self.router.jobs.statuses(),
         }
     }
 

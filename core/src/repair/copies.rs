@@ -31,6 +31,7 @@ use crate::engine::{EngineError, View, unreadable};
 use crate::env::{clock, task};
 use crate::group::Group;
 use crate::ids::{ChunkId, PayloadId, StageId, VShard};
+use crate::jobs::{JobError, Jobs};
 use crate::log::{Frame, Item, Place, Stream, WriteKind};
 use crate::state::apply::Dropped;
 use crate::state::entry::Body;
@@ -56,17 +57,14 @@ const CONCURRENT_REPAIRS: usize = 4;
 const MAX_FAILED: usize = 16;
 
 /// Runs until dropped.
-pub(crate) async fn run(group: Arc<Group>) {
-    let (mut listed, mut searcher) = (ListedCopies::default(), Searcher::default());
+pub(crate) async fn run(group: Arc<Group>, jobs: Jobs) {
+    let job = jobs.register_for("copy-repair", group.id);
+    let mut searcher = Searcher::new(jobs.register_for("copy-search", group.id));
+    let mut listed = ListedCopies::default();
     let queue = &group.replica.repair_queue;
     loop {
-        let is_more_listed = match round(&group, &mut listed).await {
-            Ok(is_more) => is_more,
-            Err(error) => {
-                tracing::debug!(group = %group.id, %error, "not all that is missing could be fetched");
-                false
-            }
-        };
+        let mut is_more_listed = false;
+        job.report(round(&group, &mut listed, &mut is_more_listed).await);
         let deadline = clock::now() + CHECK_INTERVAL;
         let mut is_due = is_more_listed;
         while may_repair(&group) && searcher.go_on(&group).await {
@@ -88,31 +86,40 @@ fn may_repair(group: &Group) -> bool {
     group.peers.is_some() && !group.has_unreadable_rows()
 }
 
-/// Returns whether the list of missing copies has more for this node.
-async fn round(group: &Group, listed: &mut ListedCopies) -> Result<bool, KvError> {
+/// Sets `is_more_listed` if the list of missing copies has more for this node. One repair that fails does not delay the others.
+async fn round(
+    group: &Group,
+    listed: &mut ListedCopies,
+    is_more_listed: &mut bool,
+) -> Result<(), JobError> {
     judge_recovered(group).await.map_err(unreadable)?;
     if !may_repair(group) {
-        return Ok(false);
+        return Ok(());
     }
     let queue = &group.replica.repair_queue;
+    let mut result = Ok(());
     for run in queue.take_doubtful() {
         if let Err(error) = look_at_run(group, &run).await {
-            tracing::warn!(group = %group.id, %error, "chunks could not be looked for");
+            result = result.and(Err(error.into()));
             queue.push_everything();
         }
     }
-    repair_missing(group).await;
-    let more = listed.repair(group).await;
+    result = result.and(repair_missing(group).await);
+    match listed.repair(group).await {
+        Ok(is_more) => *is_more_listed = is_more,
+        Err(error) => result = result.and(Err(error.into())),
+    }
     for item in queue.take_damaged_items() {
         match repair_item(group, item).await {
             Ok(()) | Err(WriteFrameError::Closed) => {}
             Err(error) => {
-                tracing::debug!(group = %group.id, %item, ?error, "not repaired yet");
+                let why = format!("cannot repair {item}: {error}");
+                result = result.and(Err(JobError::transient(why)));
                 queue.return_damaged_item(item);
             }
         }
     }
-    more
+    result
 }
 
 // ---- damaged items ----
@@ -235,7 +242,7 @@ async fn fetch_item(
 // ---- missing chunks and payloads ----
 
 /// Fetches what is queued as missing.
-async fn repair_missing(group: &Group) {
+async fn repair_missing(group: &Group) -> Result<(), JobError> {
     let queue = &group.replica.repair_queue;
     let mut missing = queue.take_missing();
     let mut failed = Vec::new();
@@ -243,9 +250,12 @@ async fn repair_missing(group: &Group) {
         let some = missing.drain(..missing.len().min(MAX_FAILED)).collect();
         failed.append(&mut fetch_all(group, some).await);
     }
+    let why = |one: &Missing| format!("cannot copy {} from another node", one.what);
+    let error = failed.first().map(why).map(JobError::transient);
     // Those that failed come last next time.
     let left = missing.into_iter().chain(failed);
     left.for_each(|one| queue.return_missing(one));
+    error.map_or(Ok(()), Err)
 }
 
 /// Fetches these, and returns those that are still missing.
@@ -394,14 +404,11 @@ impl ListedCopies {
             .into_iter()
             .map(|one| repair_listed(group, &member, one));
         let mut copies = stream::iter(copies).buffer_unordered(CONCURRENT_REPAIRS);
-        let mut outcome = Ok(next.is_some());
+        let mut result = Ok(());
         while let Some(repaired) = copies.next().await {
-            outcome = match (outcome, repaired) {
-                (Err(first), _) | (_, Err(first)) => Err(first),
-                (Ok(more), Ok(is_here)) => Ok(more && is_here),
-            };
+            result = result.and(repaired);
         }
-        outcome
+        result.map(|()| next.is_some())
     }
 }
 
@@ -424,12 +431,12 @@ fn next_listed(
     Ok((mine, None))
 }
 
-/// Fetches a copy of the list, and has it committed that it is here. Returns whether it is.
+/// Fetches a copy of the list, and has it committed that it is here.
 async fn repair_listed(
     group: &Group,
     member: &row::Member,
     (stage, first, short): Listed,
-) -> Result<bool, KvError> {
+) -> Result<(), KvError> {
     let run = short.run.as_ref().map(ChunkRun::of_row);
     let Some(Ok(run)) = run else {
         let what = format!("{stage:?} on the list of missing copies does not name its chunks");
@@ -438,20 +445,17 @@ async fn repair_listed(
     let watch = group.replica.stage_watches.watch(stage);
     // An item is on the list as long as a row names the chunks.
     if !read::has_missing_copies(&*group.replica.view(), stage).map_err(unreadable)? {
-        return Ok(true);
+        return Ok(());
     }
     let chunks = first..first.saturating_add(short.count);
-    let is_here = match fetch_chunks(group, &run, chunks, true, &watch).await {
-        Ok(()) => true,
+    let fetched = match fetch_chunks(group, &run, chunks, true, &watch).await {
+        Ok(()) => Ok(()),
         // The list will not have it any more; or it is another list, of an installed snapshot.
-        Err(WriteFrameError::Closed) => return Ok(true),
+        Err(WriteFrameError::Closed) => return Ok(()),
         Err(WriteFrameError::OtherBytes(what)) => return Err(KvError::Damaged(what)),
-        Err(WriteFrameError::Failed(error)) => {
-            tracing::debug!(group = %group.id, %error, "a copy is still missing");
-            false
-        }
+        Err(WriteFrameError::Failed(error)) => Err(error),
     };
-    if crate::planted!("copy-confirmed-unfetched", true, is_here) {
+    if crate::planted!("copy-confirmed-unfetched", true, fetched.is_ok()) {
         let done = wire::ShortDone {
             stage: Some(stage.to_row()),
             first,
@@ -461,7 +465,7 @@ async fn repair_listed(
         };
         group.propose_idempotent(Body::ShortDone(done)).await?;
     }
-    Ok(is_here)
+    fetched
 }
 
 // ---- bytes that nobody names ----

@@ -20,11 +20,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::copies::{CHECK_INTERVAL, fetch_all};
-use crate::engine::{EngineError, View};
+use crate::engine::{EngineError, View, unreadable};
 use crate::env::clock::{self, Instant};
 use crate::env::task;
 use crate::group::Group;
 use crate::ids::VShard;
+use crate::jobs::Job;
 use crate::log::Item;
 use crate::replica::Replica;
 use crate::state::keys;
@@ -39,8 +40,8 @@ const MAX_ROWS: usize = 1024;
 const MAX_MISSING: usize = 64;
 
 /// The searches of one group, one after the other.
-#[derive(Default)]
 pub(super) struct Searcher {
+    job: Job,
     pass: Option<Pass>,
     /// No search begins before this: one that finds nothing new must not keep the node busy.
     rest_until: Option<Instant>,
@@ -79,6 +80,14 @@ struct Page {
 }
 
 impl Searcher {
+    pub(super) fn new(job: Job) -> Searcher {
+        Searcher {
+            job,
+            pass: None,
+            rest_until: None,
+        }
+    }
+
     /// Does a small part of the search, if there is one to do. Returns whether it goes on.
     pub(super) async fn go_on(&mut self, group: &Group) -> bool {
         let (replica, queue) = (&group.replica, &group.replica.repair_queue);
@@ -102,9 +111,9 @@ impl Searcher {
         };
         match stepped {
             Ok(true) => return true,
-            Ok(false) => {}
+            Ok(false) => self.job.succeeded(),
             Err(error) => {
-                tracing::debug!(group = %group.id, %error, "the rows were not looked through to the end");
+                self.job.failed(unreadable(error));
                 queue.push_everything();
             }
         }

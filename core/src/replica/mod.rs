@@ -297,16 +297,10 @@ impl Replica {
     }
 
     fn forget_until(&self, due: Option<Instant>) -> Result<(), EngineError> {
-        // Held until the places are gone: a checkpoint that finds the queue empty relies on that.
+        // An item leaves the queue only after its places are gone: a checkpoint that finds the queue empty relies on that.
         let mut queue = self.to_forget.lock();
-        let count = match due {
-            Some(due) => queue.partition_point(|(at, _)| *at <= due),
-            None => queue.len(),
-        };
-        for _ in 0..count {
-            let Some((_, dropped)) = queue.front() else {
-                break;
-            };
+        let due = due.unwrap_or_else(clock::now);
+        while let Some((_, dropped)) = queue.front().filter(|(at, _)| *at <= due) {
             let one = std::iter::once(dropped);
             match self.store.forget(one.clone()) {
                 Ok(()) => {}
@@ -319,6 +313,8 @@ impl Replica {
             }
             self.repair_queue.forget(one);
             queue.pop_front();
+            // Apply needs this lock, and must not wait for a bulk release to be forgotten.
+            MutexGuard::bump(&mut queue);
         }
         Ok(())
     }

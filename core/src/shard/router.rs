@@ -13,6 +13,7 @@ use crate::group::Group;
 use crate::group::cluster_cache::ClusterCache;
 use crate::group::registry::Registry;
 use crate::ids::{BucketId, GroupId, VShard};
+use crate::jobs::Jobs;
 use crate::state::read;
 use crate::types::{Bucket, KvError};
 
@@ -22,6 +23,7 @@ pub(crate) struct Router {
     pub cluster_cache: Arc<ClusterCache>,
     map: RwLock<Arc<ShardMap>>,
     pub background: BackgroundWork,
+    pub jobs: Jobs,
     /// For room under a limit.
     pub waiting: WaitingWrites,
 }
@@ -87,6 +89,7 @@ impl Router {
             cluster_cache,
             map: RwLock::new(Arc::new(ShardMap::initial(data_groups))),
             background: BackgroundWork::default(),
+            jobs: Jobs::default(),
             waiting: WaitingWrites::default(),
         }
     }

@@ -23,7 +23,7 @@ use crate::ids::{BucketId, VShard};
 use crate::types::content::{self, ChunkRun};
 
 /// Items that one entry may release.
-const MAX_RELEASED: usize = 450;
+pub(crate) const MAX_RELEASED: usize = 450;
 /// Part rows that one entry reads.
 const PARTS_PER_ENTRY: usize = 150;
 /// An entry that has come to so many engine operations leaves the rest to the next.

@@ -23,7 +23,7 @@ pub mod entry;
 mod expire;
 mod facts;
 mod forming;
-mod free_list;
+pub(crate) mod free_list;
 mod giving_up;
 pub mod identity;
 pub mod intent;

@@ -228,6 +228,11 @@ impl RepairQueue {
         std::mem::take(&mut self.inner.lock().doubtful)
     }
 
+    /// As `take_everything`, without resetting it.
+    pub(crate) fn is_search_due(&self) -> bool {
+        self.inner.lock().everything
+    }
+
     /// Whether all rows have to be searched, since the last call.
     pub(crate) fn take_everything(&self) -> bool {
         std::mem::take(&mut self.inner.lock().everything)

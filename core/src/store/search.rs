@@ -21,6 +21,8 @@ struct Known {
     /// From a search before the newest one.
     complete_at: Option<u64>,
     newest: Option<Arc<Search>>,
+    /// The copy was complete when the node last shut down.
+    was_complete: bool,
 }
 
 /// One search, under way or over.
@@ -64,6 +66,18 @@ impl Searches {
             known.complete_at = Some(before.began_at);
         }
         search
+    }
+
+    /// The copy was complete at the last shutdown, so it needs no search. A leader that asks still gets a new one.
+    pub(crate) fn assume_complete(&self) {
+        self.0.lock().was_complete = true;
+    }
+
+    /// Whether no search is under way or waiting for bytes, and the copy is known to be complete.
+    pub(crate) fn is_settled(&self) -> bool {
+        let known = self.0.lock();
+        let newest = known.newest.as_ref();
+        newest.map_or(known.was_complete, |search| search.is_complete())
     }
 
     /// Other rows took the place of those that were looked through.

@@ -9,7 +9,7 @@ use super::exit::{Exit, Failure};
 use super::output::Output;
 use super::target::{Prefer, Target, TargetArgs};
 use crate::config::Environment;
-use crate::http::admin::{Lifecycle, Status};
+use crate::http::admin::{FailingJob, Lifecycle, Status};
 
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  minikv status\n  minikv status --json | jq .groups")]
@@ -84,6 +84,7 @@ fn text(status: &Status) -> String {
             text.push_str(&format!("FAILS  group {}: {trouble}\n", group.id));
         }
     }
+    text.extend(status.failing_jobs.iter().map(failing_job));
     for line in &status.damage {
         text.push_str(&format!("DAMAGE {line}\n"));
     }
@@ -122,6 +123,17 @@ fn text(status: &Status) -> String {
     text
 }
 
+fn failing_job(job: &FailingJob) -> String {
+    let scope = job.scope.as_ref().map(|scope| format!(" ({scope})"));
+    format!(
+        "WARNS  background job {}{} has been failing for {} s: {}\n",
+        job.name,
+        scope.unwrap_or_default(),
+        job.failing_seconds,
+        job.error
+    )
+}
+
 /// Empty when no bucket has lifecycle rules.
 fn lifecycle(done: &Lifecycle) -> String {
     let mut text = String::new();
@@ -157,5 +169,22 @@ pub(super) fn size(bytes: u64) -> String {
         format!("{bytes} B")
     } else {
         format!("{value:.1} {}", units[unit])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failing_job_is_a_line_of_the_status() {
+        let status = serde_json::json!({
+            "version": "1", "node": "1", "boot": 1, "uptime_seconds": 1, "ready": true, "checks": [], "room": true,
+            "log_bytes": 0, "log_live_bytes": 0, "replayed_entries": 0, "damage": [], "groups": [],
+            "failing_jobs": [{"name": "ttl-expiry", "scope": "g1", "failing_seconds": 40, "attempts": 5, "error": "no leader"}],
+        });
+        let text = text(&serde_json::from_value(status).unwrap());
+        let line = "WARNS  background job ttl-expiry (g1) has been failing for 40 s: no leader\n";
+        assert!(text.contains(line), "{text}");
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
+use minikv_core::jobs::JobStatus;
 use minikv_core::node::NodeStatus;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -39,7 +40,36 @@ pub struct Status {
     /// What lifecycle rules did since the start.
     #[serde(default)]
     pub lifecycle: Lifecycle,
+    /// Background jobs that keep failing. They do not make the node unready.
+    #[serde(default)]
+    pub failing_jobs: Vec<FailingJob>,
     pub groups: Vec<Group>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FailingJob {
+    pub name: String,
+    /// The group, target or bucket that the job works for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<String>,
+    /// Time since the first of the consecutive errors.
+    pub failing_seconds: u64,
+    /// Consecutive errors.
+    pub attempts: u32,
+    /// The most recent error.
+    pub error: String,
+}
+
+impl FailingJob {
+    fn all_of(job: JobStatus) -> impl Iterator<Item = FailingJob> {
+        job.failing.into_iter().map(move |failure| FailingJob {
+            name: job.name.to_owned(),
+            scope: failure.scope,
+            failing_seconds: failure.duration.as_secs(),
+            attempts: failure.attempts,
+            error: failure.error,
+        })
+    }
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -128,6 +158,7 @@ impl Status {
                 waiting: node.lifecycle.waiting,
                 trouble: node.lifecycle.trouble,
             },
+            failing_jobs: node.jobs.into_iter().flat_map(FailingJob::all_of).collect(),
             groups: node
                 .groups
                 .into_iter()

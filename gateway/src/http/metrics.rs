@@ -423,6 +423,7 @@ mod tests {
     use minikv_core::engine::run_store::BytesWritten;
     use minikv_core::env::disk::Space;
     use minikv_core::ids::{GroupId, TenantId};
+    use minikv_core::jobs::{JobFailure, JobStatus};
     use minikv_core::kv::{Limit, TenantUsage, Usage};
     use minikv_core::log::StreamMetrics;
     use minikv_core::node::{GroupStatus, NodeMetrics, NodeStatus, ScrubCounts};
@@ -477,6 +478,16 @@ mod tests {
             stalled: false,
             log_bytes: 7,
             log_live_bytes: 6,
+            jobs: vec![JobStatus {
+                name: "sweep",
+                errors: 7,
+                failing: vec![JobFailure {
+                    scope: None,
+                    duration: std::time::Duration::from_secs(40),
+                    attempts: 5,
+                    error: "no leader".to_owned(),
+                }],
+            }],
             lifecycle: Default::default(),
         };
         metrics.node(Reading {
@@ -584,6 +595,8 @@ mod tests {
             "minikv_fsync_duration_seconds_bucket{le=\"0.00025\",stream=\"meta\"} 2",
             "minikv_fsync_duration_seconds_count{stream=\"meta\"} 3",
             "minikv_checkpoints_total 2",
+            "minikv_job_errors_total{name=\"sweep\"} 7",
+            "minikv_job_failing{name=\"sweep\"} 1",
             "minikv_run_written_bytes_total{table=\"rows\",by=\"merge\"} 12",
             "minikv_compaction_moved_bytes_total 13",
             "minikv_scrub_mended_total 14",

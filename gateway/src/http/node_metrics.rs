@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use minikv_core::jobs::JobStatus;
 use minikv_core::kv::TenantUsage;
 use minikv_core::kv::lifecycle::LifecycleCounts;
 use minikv_core::log::{FSYNC_BOUNDS, StreamMetrics};
@@ -59,6 +60,12 @@ struct RunWrite {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 struct Removed {
     what: &'static str,
+}
+
+/// The label is not called `job`, because Prometheus sets that one itself.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
+struct OfJob {
+    name: &'static str,
 }
 
 type Encoded = Result<(), fmt::Error>;
@@ -129,6 +136,7 @@ impl Collector for NodeCollector {
 
         to.scrubber(&metrics.scrub)?;
         to.lifecycle(&status.lifecycle)?;
+        to.jobs(&status.jobs)?;
 
         let streams = [("meta", &metrics.meta), ("blob", &metrics.blob)];
         to.streams(
@@ -366,6 +374,22 @@ impl Encoder<'_, '_> {
             "Buckets whose lifecycle rules cannot be read",
             counts.trouble.len() as u64,
         )
+    }
+
+    fn jobs(&mut self, jobs: &[JobStatus]) -> Encoded {
+        let help = "Errors of a background job, including transient ones";
+        let mut family = self.named("minikv_job_errors", help, MetricType::Counter)?;
+        for job in jobs {
+            let label = OfJob { name: job.name };
+            ConstCounter::new(job.errors).encode(family.encode_family(&label)?)?;
+        }
+        let help = "1 when a background job keeps failing; minikv status shows the error";
+        let mut family = self.named("minikv_job_failing", help, MetricType::Gauge)?;
+        for job in jobs {
+            let (label, is_failing) = (OfJob { name: job.name }, !job.failing.is_empty());
+            ConstGauge::new(u64::from(is_failing)).encode(family.encode_family(&label)?)?;
+        }
+        Ok(())
     }
 
     fn fsyncs(&mut self, streams: [(&'static str, &StreamMetrics); 2]) -> Encoded {

@@ -19,6 +19,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::join_all;
 use minikv_core::env::clock::{self, Instant};
+use minikv_core::jobs::{Job, JobError};
 use minikv_core::kv::{ChangeFilter, ChangesError, KeyChange, Kv, KvError};
 use parking_lot::Mutex;
 
@@ -83,6 +84,11 @@ struct State {
     written_at: Instant,
 }
 
+async fn wait_for_store(job: &Job, error: KvError) {
+    job.failed(error);
+    clock::sleep(SHORTEST_PAUSE).await;
+}
+
 impl Lane {
     /// `progress` and `revision`: as the row has them, or where to begin.
     pub fn new(
@@ -109,6 +115,11 @@ impl Lane {
 
     /// Runs until it is aborted.
     pub async fn follow(self: Arc<Self>) {
+        let job = self.kv.jobs().register_for("delivery", &self.target);
+        let saving = self
+            .kv
+            .jobs()
+            .register_for("delivery-position", &self.target);
         let mut changed = self.kv.changed();
         loop {
             let after = self.state.lock().now.token.clone();
@@ -118,28 +129,29 @@ impl Lane {
                 Ok(false) => {}
                 Ok(true) => continue,
                 Err(error) => {
-                    self.wait_for_store(&error).await;
+                    wait_for_store(&job, error).await;
                     continue;
                 }
             }
             let is_last = match page {
                 Ok(page) => {
-                    self.deliver(page.changes).await;
+                    self.deliver(page.changes, &job, &saving).await;
+                    job.succeeded();
                     self.state.lock().now.token = page.next;
                     !page.more
                 }
                 Err(ChangesError::TooOld) => {
                     if let Err(error) = self.skip_gap().await {
-                        self.wait_for_store(&error).await;
+                        wait_for_store(&job, error).await;
                     }
                     false
                 }
                 Err(ChangesError::Kv(error)) => {
-                    self.wait_for_store(&error).await;
+                    wait_for_store(&job, error).await;
                     false
                 }
             };
-            self.save_if_due().await;
+            self.save_if_due(&saving).await;
             if is_last {
                 match self.is_saved() {
                     true => changed.wait().await,
@@ -148,11 +160,6 @@ impl Lane {
                 }
             }
         }
-    }
-
-    async fn wait_for_store(&self, error: &KvError) {
-        tracing::debug!(to = %self.target, %error, "the feed cannot be read now");
-        clock::sleep(SHORTEST_PAUSE).await;
     }
 
     /// The target was away for so long that changes it wants are gone: go on from now, and say so.
@@ -172,7 +179,7 @@ impl Lane {
     }
 
     /// Returns when the receiver has taken all that it wants of them.
-    async fn deliver(&self, changes: Vec<KeyChange>) {
+    async fn deliver(&self, changes: Vec<KeyChange>, job: &Job, saving: &Job) {
         let wanted = changes.into_iter();
         let wanted = wanted.filter(|change| self.receiver.wants(change));
         let mut queues = pass::queues(wanted.collect());
@@ -192,12 +199,16 @@ impl Lane {
                 _ => (WORKERS, SHORTEST_PAUSE),
             };
             self.tell_failure(&queues, error);
-            self.save_if_due().await;
+            // The error itself may name the destination's address, which only root may see.
+            job.failed(JobError::transient(
+                "the destination does not accept changes; see `minikv target ls` or `minikv replication status`",
+            ));
+            self.save_if_due(saving).await;
             clock::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
             // Rules may have been deleted. If nobody knows, those that were there count.
             if let Err(error) = self.receiver.refresh().await {
-                tracing::debug!(to = %self.target, %error, "the rules cannot be read now");
+                job.failed(error);
             }
         }
         self.counts.oldest_ms.store(0, Ordering::Relaxed);
@@ -244,10 +255,10 @@ impl Lane {
         state.written.as_ref() == Some(&state.now)
     }
 
-    async fn save_if_due(&self) {
+    async fn save_if_due(&self, saving: &Job) {
         let is_due = self.state.lock().written_at.elapsed() >= SAVE_INTERVAL;
-        if is_due && let Err(error) = self.save().await {
-            tracing::debug!(to = %self.target, %error, "the position of a target was not written");
+        if is_due {
+            saving.report(self.save().await);
         }
     }
 

@@ -46,6 +46,7 @@ impl Outbound {
     /// Delivers while this node leads group 0, until `stop`.
     pub async fn run(self, region: Arc<str>) {
         let (mut lanes, mut seen) = (Lanes::new(), None);
+        let job = self.inner.kv.jobs().register("notifications");
         while !self.inner.is_stopping.load(Ordering::Acquire) {
             let arranged = match self.inner.kv.led_directory() {
                 None => {
@@ -55,10 +56,7 @@ impl Outbound {
                 led if led == seen => Ok(led),
                 led => self.arrange(&mut lanes, &region).await.map(|()| led),
             };
-            match arranged {
-                Ok(led) => seen = led,
-                Err(error) => tracing::debug!(%error, "targets and rules cannot be read now"),
-            }
+            seen = job.report(arranged).unwrap_or(seen);
             // Either way it looks again.
             _ = clock::timeout(LOOK_INTERVAL, self.inner.wake.notified()).await;
         }

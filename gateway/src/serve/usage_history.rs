@@ -14,13 +14,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minikv_core::env::{clock, task};
+use minikv_core::jobs::JobError;
 use parking_lot::Mutex;
 
 use super::whole_file;
 use crate::auth::caller::Caller;
 use crate::auth::principal::Principal;
 use crate::http::metrics::Metrics;
-use crate::ops::{self, OpContext};
+use crate::ops::{self, OpContext, OpError};
 use crate::tenancy::history::{History, STEP, Sample};
 
 const FILE: &str = "usage-history.json";
@@ -80,8 +81,14 @@ impl Keeper {
 
     /// Takes samples until the process ends.
     pub async fn run(self: Arc<Keeper>) {
+        let job = self
+            .operations
+            .outbound()
+            .kv()
+            .jobs()
+            .register("usage-history");
         for turn in 1.. {
-            self.sample().await;
+            job.report(self.sample().await.map_err(JobError::transient));
             if turn % SAMPLES_PER_WRITE == 0 {
                 self.write().await;
             }
@@ -89,15 +96,9 @@ impl Keeper {
         }
     }
 
-    async fn sample(&self) {
+    async fn sample(&self) -> Result<(), OpError> {
         let root = Caller::alone(Principal::root(""));
-        let tenants = match ops::usage(&self.operations, &root).await {
-            Ok(tenants) => tenants,
-            Err(error) => {
-                tracing::debug!(%error, "the usage is not known now; the next sample has it");
-                return;
-            }
-        };
+        let tenants = ops::usage(&self.operations, &root).await?;
         let now = self.operations.now_ms() / 1_000;
         let answered = self.metrics.answered();
         let (before, since) = std::mem::replace(&mut *self.counted.lock(), (answered, now));
@@ -105,6 +106,7 @@ impl Keeper {
         if self.history.lock().add(sample) {
             self.is_new.store(true, Ordering::Relaxed);
         }
+        Ok(())
     }
 
     async fn write(&self) {
@@ -127,7 +129,9 @@ impl Keeper {
 
     /// The last sample, so that a restart loses nothing.
     pub async fn stop(&self) {
-        self.sample().await;
+        if let Err(error) = self.sample().await {
+            tracing::debug!(%error, "cannot take the last usage sample");
+        }
         self.write().await;
     }
 }

@@ -28,7 +28,7 @@ type Topic = (
 );
 
 /// Metrics belong to the first topic with a prefix of their name.
-const TOPICS: [Topic; 11] = [
+const TOPICS: [Topic; 12] = [
     (
         "S3 requests",
         &["minikv_s3_"],
@@ -42,6 +42,11 @@ const TOPICS: [Topic; 11] = [
                 "histogram_quantile(0.99, sum by (le, api) (rate(minikv_s3_request_duration_seconds_bucket[5m])))",
             ),
         ],
+    ),
+    (
+        "Background jobs",
+        &["minikv_job_"],
+        &[("A job keeps failing", "minikv_job_failing > 0")],
     ),
     ("Lifecycle rules", &["minikv_lifecycle_"], &[]),
     (
@@ -105,7 +110,10 @@ const TOPICS: [Topic; 11] = [
     (
         "Groups",
         &["minikv_raft_", "minikv_group_"],
-        &[("Objects in the store", "sum(minikv_group_objects)")],
+        &[(
+            "Objects in the store",
+            "sum(max by (group) (minikv_group_objects))",
+        )],
     ),
     (
         "Log, checkpoints and compaction",
@@ -179,8 +187,8 @@ fn row(metric: &Metric) -> String {
         .iter()
         .filter(|(name, _)| *name != "le")
         .map(|(name, values)| {
-            // Operations, groups and versions are many; the other labels have a few fixed words.
-            if ["api", "group", "version", "code_class"].contains(&name.as_str()) {
+            // Operations, groups, versions and jobs are many; the other labels have a few fixed words.
+            if ["api", "group", "version", "code_class", "name"].contains(&name.as_str()) {
                 return format!("`{name}`");
             }
             let values: Vec<&str> = values.iter().map(String::as_str).collect();

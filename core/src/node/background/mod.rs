@@ -2,7 +2,9 @@
 //!
 //! Always true:
 //! * an idle node writes nothing: every round looks first, and acts only on what it found;
-//! * while the disk is short of room, the rounds that may free some come every two seconds.
+//! * while the disk is short of space, the jobs that may free some run every two seconds.
+//!
+//! Elsewhere: intervals, backoff and the reporting of errors (`jobs`).
 
 mod compaction;
 mod scrub_pace;
@@ -14,15 +16,15 @@ use std::time::Duration;
 
 use super::cluster::upgrade;
 use super::running::Node;
-use crate::env::{clock, task};
+use crate::env::task;
+use crate::jobs::{Progress, Schedule};
 use crate::leader::sweep;
+use crate::types::KvError;
 
 pub use scrubber::ScrubCounts;
 pub(super) use scrubber::{Damaged, Scrubber};
 
 const FORGET_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a waiting round looks whether the disk is short of room; then it does not wait any longer.
-const ROOM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const TWIN_REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Starts all of it. It ends with the node.
@@ -35,55 +37,57 @@ pub(super) fn start(node: &Arc<Node>) {
     let checkpoints = node.checkpoints.clone();
     node.keep(task::spawn(async move { checkpoints.run().await }));
     node.keep(task::spawn(scrubber::run(Arc::downgrade(node))));
-    node.keep(task::spawn(upgrade::run(Arc::downgrade(&node.host))));
-    every(
-        node,
-        FORGET_INTERVAL,
-        |node| async move { node.forget_due() },
-    );
-    every(node, TWIN_REPAIR_INTERVAL, |node| async move {
-        node.repair_from_twins().await
+    let job = node.router.jobs.register("cluster-version");
+    node.keep(task::spawn(upgrade::run(Arc::downgrade(&node.host), job)));
+
+    let limits = &node.options.limits;
+    let schedule = Schedule::every(FORGET_INTERVAL);
+    spawn(node, "forget-locations", schedule, |node| async move {
+        node.forget_due().map(|()| Progress::Idle)
     });
-    every(node, node.options.limits.sweep_every, |node| async move {
-        if let Err(error) = sweep::round(&node.router, &node.sweep_limits()).await {
-            tracing::debug!(%error, "a sweep was not finished");
-        }
+    let schedule = Schedule::every(TWIN_REPAIR_INTERVAL);
+    spawn(node, "mirror-repair", schedule, |node| async move {
+        node.repair_from_twins().await.map(|()| Progress::Idle)
+    });
+    let schedule = freeing_space(node, limits.sweep_every);
+    spawn(node, "sweep", schedule, |node| async move {
+        sweep::round(&node.router, &node.sweep_limits()).await
     });
     if let Some(walker) = &node.walker {
-        every(node, walker.interval(), |node| async move {
-            if let Err(error) = node.expire_now().await {
-                tracing::debug!(%error, "a walk for lifecycle rules was not finished");
-            }
+        let schedule = freeing_space(node, walker.interval());
+        spawn(node, "lifecycle", schedule, |node| async move {
+            node.expire_now().await.map(|()| Progress::Idle)
         });
     }
-    every(node, node.options.limits.compact_every, |node| async move {
-        if let Err(error) = node.compact().await {
-            tracing::warn!(%error, "compaction was given up for now");
-        }
+    let schedule = freeing_space(node, limits.compact_every);
+    spawn(node, "compaction", schedule, |node| async move {
+        node.compact().await.map(|_| Progress::Idle)
     });
 }
 
-fn every<F, Work>(node: &Arc<Node>, interval: Duration, work: F)
+/// The schedule of a job that may free disk space.
+fn freeing_space(node: &Arc<Node>, interval: Duration) -> Schedule {
+    let log = Arc::downgrade(&node.log);
+    let is_short = move || {
+        log.upgrade()
+            .is_some_and(|log| !log.room().above_soft_mark())
+    };
+    Schedule::every(interval).urgent_while(is_short)
+}
+
+fn spawn<F>(node: &Arc<Node>, name: &'static str, schedule: Schedule, step: fn(Arc<Node>) -> F)
 where
-    F: Fn(Arc<Node>) -> Work + Send + 'static,
-    Work: Future<Output = ()> + Send + 'static,
+    F: Future<Output = Result<Progress, KvError>> + Send + 'static,
 {
-    // Weak, because the node owns its tasks.
+    // Weak, because the node owns its jobs.
     let weak = Arc::downgrade(node);
-    node.keep(task::spawn(async move {
-        loop {
-            let mut left = interval;
-            while !left.is_zero() {
-                let step = left.min(ROOM_CHECK_INTERVAL);
-                clock::sleep(step).await;
-                left -= step;
-                let Some(node) = weak.upgrade() else { return };
-                if !node.log.room().above_soft_mark() {
-                    break;
-                }
+    node.router.jobs.spawn(name, schedule, move || {
+        let node = weak.upgrade();
+        async move {
+            match node {
+                Some(node) => Ok(step(node).await?),
+                None => Ok(Progress::Idle),
             }
-            let Some(node) = weak.upgrade() else { return };
-            work(node).await;
         }
-    }));
+    });
 }

@@ -10,24 +10,23 @@
 //!   (`Group::has_unreadable_rows`): the rows that cannot be read may name bytes that look like garbage.
 
 use crate::engine::damage::DamagedFile;
+use crate::engine::unreadable;
 use crate::node::Node;
+use crate::types::KvError;
 
 impl Node {
-    /// One round over all stores.
-    pub(crate) async fn repair_from_twins(&self) {
+    /// One round over all stores. A store that cannot be repaired does not delay the others.
+    pub(crate) async fn repair_from_twins(&self) -> Result<(), KvError> {
+        let mut result = Ok(());
         for group in self.router.groups.all() {
-            if !is_repairable(&group.replica.engine.damage()) {
-                continue;
-            }
-            if let Err(error) = group.replica.engine.repair().await {
-                tracing::warn!(group = %group.id, %error, "files are not repaired for now");
+            if is_repairable(&group.replica.engine.damage()) {
+                result = result.and(group.replica.engine.repair().await.map(drop));
             }
         }
-        if is_repairable(&self.store.places.damage())
-            && let Err(error) = self.store.places.repair().await
-        {
-            tracing::warn!(%error, "the table of places is not repaired for now");
+        if is_repairable(&self.store.places.damage()) {
+            result = result.and(self.store.places.repair().await.map(drop));
         }
+        result.map_err(unreadable)
     }
 
     /// Whether rows are damaged in both copies. Then no segment is emptied or deleted.

@@ -15,6 +15,7 @@ use super::hosting::GroupHost;
 use crate::env::clock;
 use crate::group::cluster_cache::ClusterState;
 use crate::ids::{GroupId, NodeId};
+use crate::jobs::Job;
 use crate::node::exclusion::Exclusion;
 use crate::node::transport::Transport;
 use crate::shard::planner;
@@ -33,8 +34,9 @@ pub(crate) async fn run(
     first: Vec<NodeId>,
 ) {
     let mut round = 0;
+    let placement = host.router.jobs.register("placement");
     loop {
-        follow(&host, &transport, &exclusion, &first, round).await;
+        follow(&host, &transport, &exclusion, &first, round, &placement).await;
         round += 1;
         clock::sleep(INTERVAL).await;
     }
@@ -46,6 +48,7 @@ async fn follow(
     exclusion: &Exclusion,
     first: &[NodeId],
     round: u64,
+    placement: &Job,
 ) {
     let (cluster_cache, this) = (&host.router.cluster_cache, host.identity.node);
     let directory = host.router.groups.find(GroupId::DIRECTORY);
@@ -103,9 +106,10 @@ async fn follow(
     }
     if directory.is_some_and(|directory| directory.leads())
         && !cluster_cache.with(planner::plan).is_empty()
-        && let Err(error) = planner::update_placements(&host.router).await
     {
-        tracing::debug!(%error, "groups were not planned");
+        placement.report(planner::update_placements(&host.router).await);
+    } else {
+        placement.succeeded();
     }
     host.leave_groups().await;
 }

@@ -146,8 +146,9 @@ impl GroupHost {
     pub(crate) fn start_tasks(&self, group: &Arc<Group>) {
         let mut tasks = Vec::new();
         if group.id != GroupId::DIRECTORY {
-            tasks.push(task::spawn(copies::run(group.clone())));
-            let timers = timers::run(group.clone(), self.cluster_cache().clone());
+            let jobs = &self.router.jobs;
+            tasks.push(task::spawn(copies::run(group.clone(), jobs.clone())));
+            let timers = timers::run(group.clone(), self.cluster_cache().clone(), jobs.clone());
             tasks.push(task::spawn(timers));
         }
         if group.peers.is_some() {

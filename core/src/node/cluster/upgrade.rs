@@ -27,6 +27,7 @@ use super::{HostError, joining};
 use crate::env::{clock, task};
 use crate::group::cluster_cache::{ClusterState, node_state};
 use crate::ids::{GroupId, NodeId};
+use crate::jobs::{Job, JobError};
 use crate::node::boot::identity;
 use crate::replica::peers::PeerError;
 use crate::state::answer::{Answer, TryAgain};
@@ -77,7 +78,7 @@ fn next_step(known: &VersionRow, newest: ClusterVersion, now_ms: u64) -> Step {
 }
 
 /// Looks after the version for as long as the node runs.
-pub(crate) async fn run(host: Weak<GroupHost>) {
+pub(crate) async fn run(host: Weak<GroupHost>, job: Job) {
     loop {
         let Some(cluster_cache) = host.upgrade().map(|host| host.router.cluster_cache.clone())
         else {
@@ -87,9 +88,7 @@ pub(crate) async fn run(host: Weak<GroupHost>) {
         let _ = clock::timeout(CHECK_INTERVAL, cluster_cache.wants_more()).await;
         drop(cluster_cache);
         let Some(host) = host.upgrade() else { return };
-        if let Err(error) = look(&host).await {
-            tracing::debug!(%error, "the cluster version was not looked after");
-        }
+        job.report(look(&host).await.map_err(JobError::transient));
     }
 }
 

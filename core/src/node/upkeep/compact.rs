@@ -22,7 +22,7 @@ impl Node {
             let why = "a backup reads this node; try again when it has ended";
             return Err(KvError::Unavailable(why.to_owned()));
         }
-        self.forget_due();
+        self.forget_due()?;
         let before = self.sealed_segments();
         let moved_before = self.compaction_moved.load(Ordering::Relaxed);
         let segments = self.log.segments().into_iter();

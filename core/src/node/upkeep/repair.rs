@@ -31,7 +31,9 @@ impl Node {
         let mut repaired = vec![false; inspected.found.len()];
         let mut progress_at = clock::now();
         loop {
-            self.repair_from_twins().await;
+            if let Err(error) = self.repair_from_twins().await {
+                tracing::warn!(%error, "cannot repair files from their mirror copies");
+            }
             let before = count(&repaired);
             for (found, repaired) in inspected.found.iter().zip(&mut repaired) {
                 *repaired = *repaired || self.is_repaired(&found.subject).await;

@@ -23,6 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use md5::{Digest, Md5};
 use minikv_core::env::{clock, random};
+use minikv_core::jobs::{Job, JobError};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -133,6 +134,7 @@ impl OpContext {
 /// Writes lines until `AccessLogs::stop`.
 pub async fn run(ctx: OpContext) {
     let logs = ctx.access_logs();
+    let job = ctx.outbound().kv().jobs().register("access-logs");
     loop {
         let is_last = logs.stopping.load(Ordering::Acquire);
         let now_ms = ctx.now_ms();
@@ -140,7 +142,7 @@ pub async fn run(ctx: OpContext) {
         find(&ctx, unfound).await;
         let due = logs.gathered.lock().take_due(now_ms, is_last);
         for file in due {
-            deliver(&ctx, file).await;
+            deliver(&ctx, file, &job).await;
         }
         if is_last {
             if logs.gathered.lock().is_empty() {
@@ -192,7 +194,7 @@ async fn find(ctx: &OpContext, unfound: Vec<Unfound>) {
     }
 }
 
-async fn deliver(ctx: &OpContext, file: File) {
+async fn deliver(ctx: &OpContext, file: File, job: &Job) {
     let logs = ctx.access_logs();
     let text = Bytes::copy_from_slice(file.text.as_bytes());
     let written = write(ctx, &file.bucket, file.events, text).await;
@@ -200,7 +202,8 @@ async fn deliver(ctx: &OpContext, file: File) {
     match written {
         Ok(()) => logs.written.fetch_add(file.lines, Ordering::Relaxed),
         Err(error) if may_pass(&error) => {
-            tracing::warn!(bucket = %name, %into, %error, "an access log waits for the store");
+            let why = format!("cannot write the access log of {name} to {into}: {error}");
+            job.failed(JobError::transient(why));
             let due_ms = ctx.now_ms() + RETRY_MS;
             return logs.gathered.lock().put_back(file, due_ms);
         }
@@ -209,6 +212,8 @@ async fn deliver(ctx: &OpContext, file: File) {
             logs.lost.fetch_add(file.lines, Ordering::Relaxed)
         }
     };
+    // Also after lines were dropped: that is counted and logged above, and nothing is left to retry.
+    job.succeeded();
     logs.gathered.lock().written(file.text.len());
 }
 

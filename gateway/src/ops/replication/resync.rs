@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use minikv_core::env::clock;
+use minikv_core::jobs::JobError;
 use minikv_core::kv::{KvError, Revision};
 
 use super::carrier::hides;
@@ -77,18 +78,17 @@ type Keys = VecDeque<Key>;
 impl Link {
     /// Until the end, or until another walk was asked for.
     pub async fn walk(&self, mut resync: Resync) {
+        let jobs = self.ctx.outbound().kv().jobs();
+        let job = jobs.register_for("replication-resync", &self.bucket.name);
         let mut saved_at = clock::now();
         let cause = Cause::Walk {
             is_asked: resync.is_asked,
         };
         loop {
-            let (mut keys, is_last) = match self.page(&resync.after).await {
-                Ok(page) => page,
-                Err(error) => {
-                    tracing::debug!(bucket = %self.bucket.name, %error, "existing objects cannot be listed now");
-                    clock::sleep(SHORTEST_PAUSE).await;
-                    continue;
-                }
+            let page = self.page(&resync.after).await;
+            let Some((mut keys, is_last)) = job.report(page.map_err(JobError::transient)) else {
+                clock::sleep(SHORTEST_PAUSE).await;
+                continue;
             };
             let last = keys.back().map(|key| key.name.clone());
             let mut pause = SHORTEST_PAUSE;

@@ -94,6 +94,7 @@ fn with_existing(rules: &[Rule]) -> Vec<String> {
 pub async fn run(ctx: OpContext) {
     let (mut links, mut seen) = (Links::new(), None);
     let state = ctx.replications();
+    let job = ctx.outbound().kv().jobs().register("replication");
     while !state.is_stopping.load(Ordering::Acquire) {
         let arranged = match ctx.outbound().kv().led_directory() {
             None => {
@@ -103,10 +104,7 @@ pub async fn run(ctx: OpContext) {
             led if led == seen => Ok(led),
             led => arrange(&ctx, &mut links).await.map(|()| led),
         };
-        match arranged {
-            Ok(led) => seen = led,
-            Err(error) => tracing::debug!(%error, "sites and rules cannot be read now"),
-        }
+        seen = job.report(arranged).unwrap_or(seen);
         // Either way it looks again.
         _ = clock::timeout(LOOK_INTERVAL, state.wake.notified()).await;
     }

@@ -12,6 +12,7 @@
 use std::path::PathBuf;
 use std::sync::Weak;
 
+use minikv_core::jobs::{Job, JobError};
 use minikv_core::node::{EngineKind, FsyncPolicy, NodeOptions, Presence};
 use minikv_net::{JoinRequest, Network, NodeKey};
 use zeroize::Zeroizing;
@@ -62,19 +63,22 @@ pub(super) fn set(options: &mut NodeOptions) {
 }
 
 /// Keeps the certificate fresh, for as long as the network runs: asks for a new one with the same key and token.
-pub(super) async fn renew(config: Config, key: Zeroizing<String>, network: Weak<Network>) {
+pub(super) async fn renew(
+    config: Config,
+    key: Zeroizing<String>,
+    network: Weak<Network>,
+    job: Job,
+) {
     let mut pause = RENEWAL;
     loop {
         tokio::time::sleep(pause).await;
         let Some(network) = network.upgrade() else {
             return;
         };
-        pause = match renewed(&config, &key, &network).await {
-            Ok(()) => RENEWAL,
-            Err(error) => {
-                tracing::warn!(%error, "this gateway's certificate is not renewed");
-                LONG_RETRY_DELAY
-            }
+        let result = renewed(&config, &key, &network).await;
+        pause = match job.report(result.map_err(JobError::transient)) {
+            Some(()) => RENEWAL,
+            None => LONG_RETRY_DELAY,
         };
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
+use minikv_core::jobs::{Job, JobError};
 use minikv_core::kv::{Kv, KvError};
 use minikv_core::node::{GatewayTokens, Node};
 use serde::{Deserialize, Serialize};
@@ -123,7 +124,7 @@ pub async fn revoke(node: &Node, number: u32) -> Result<(), TokensError> {
 }
 
 /// Keeps the node in step with the list, for as long as it runs.
-pub async fn follow(node: Weak<Node>) {
+pub async fn follow(node: Weak<Node>, job: Job) {
     let mut pause = FIRST_RETRY_DELAY;
     loop {
         let Some(node) = node.upgrade() else { return };
@@ -131,8 +132,9 @@ pub async fn follow(node: Weak<Node>) {
             Ok(list) => {
                 node.set_gateway_tokens(list.for_node());
                 pause = CHECK_INTERVAL;
+                job.succeeded();
             }
-            Err(error) => tracing::debug!(%error, "the tokens for gateways were not read"),
+            Err(error) => job.failed(JobError::transient(error)),
         }
         drop(node);
         tokio::time::sleep(pause).await;

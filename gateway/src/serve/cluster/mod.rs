@@ -31,6 +31,7 @@ use futures::TryFutureExt;
 use minikv_core::env::Env;
 use minikv_core::env::disk::{Disk, MemoryDisk, RealDisk};
 use minikv_core::ids::NodeId;
+use minikv_core::jobs::{Job, JobError};
 use minikv_core::node::{Node, NodeOptions};
 use minikv_net::{Authority, Membership, NetError, Network, NodeKey};
 use zeroize::Zeroizing;
@@ -134,21 +135,23 @@ impl ClusterNode {
 
     /// The store is open: new nodes are taken in, and the certificates are kept fresh from now on.
     pub fn open(&self, node: &Arc<Node>, config: &Config) {
+        let renewal = node.kv().jobs().register("node-certificate");
         if self.is_gateway() {
-            let network = Arc::downgrade(&self.network);
-            let renewing = gateway::renew(config.clone(), self.member.file.key.clone(), network);
+            let (key, network) = (self.member.file.key.clone(), Arc::downgrade(&self.network));
+            let renewing = gateway::renew(config.clone(), key, network, renewal);
             tokio::spawn(renewing);
             return;
         }
         self.desk.open(node, &self.network);
-        tokio::spawn(gateway_tokens::follow(Arc::downgrade(node)));
+        let job = node.kv().jobs().register("gateway-tokens");
+        tokio::spawn(gateway_tokens::follow(Arc::downgrade(node), job));
         let keeper = Keeper {
             node: Arc::downgrade(node),
             network: Arc::downgrade(&self.network),
             data_dir: config.data_dir.clone(),
             id: self.member.node,
         };
-        tokio::spawn(keeper.run());
+        tokio::spawn(keeper.run(renewal));
     }
 }
 
@@ -175,7 +178,7 @@ enum KeeperError {
 }
 
 impl Keeper {
-    async fn run(self) {
+    async fn run(self, job: Job) {
         loop {
             let (Some(node), Some(network)) = (self.node.upgrade(), self.network.upgrade()) else {
                 return;
@@ -183,13 +186,16 @@ impl Keeper {
             let done = self.renew(&node, &network).await;
             drop((node, network));
             match done {
-                Ok(()) => tokio::time::sleep(RENEWAL).await,
+                Ok(()) => {
+                    job.succeeded();
+                    tokio::time::sleep(RENEWAL).await;
+                }
                 Err(error @ (KeeperError::Net(_) | KeeperError::File(_) | KeeperError::NoFile)) => {
-                    tracing::warn!(%error, "this node's certificate is not renewed");
+                    job.failed(JobError::persistent(error));
                     tokio::time::sleep(LONG_RETRY_DELAY).await;
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "this node's certificate is not renewed yet");
+                    job.failed(JobError::transient(error));
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
             }

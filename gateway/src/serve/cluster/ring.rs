@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use minikv_core::jobs::JobError;
 use minikv_core::kv::{Kv, KvError, SharedSecret};
 
 use crate::object::encryption::ring::{KeyRing, RingError};
@@ -100,12 +101,16 @@ fn parse(text: &[u8]) -> Result<KeyRing, RingError> {
 
 /// Keeps file, group 0 and the running server in step. `data_dir`: a gateway has none.
 pub async fn follow(kv: Kv, data_dir: Option<PathBuf>, ops: OpContext, mut used: KeyRing) {
+    let job = kv.jobs().register("key-ring");
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let shared = match &data_dir {
             Some(dir) => share(&kv, dir).await,
             None => read(&kv).await,
         };
+        if shared.is_ok() {
+            job.succeeded();
+        }
         match shared {
             Ok(ring) if ring != used => {
                 // First all nodes read what the new keys encrypt, then each of them encrypts with them.
@@ -116,12 +121,8 @@ pub async fn follow(kv: Kv, data_dir: Option<PathBuf>, ops: OpContext, mut used:
                 used = ring;
             }
             Ok(_) => {}
-            Err(SharedRingError::Store(error)) => {
-                tracing::debug!(%error, "the key ring was not compared")
-            }
-            Err(error) => {
-                tracing::error!(%error, "the server keeps using the key ring that it has")
-            }
+            Err(SharedRingError::Store(error)) => job.failed(error),
+            Err(error) => job.failed(JobError::persistent(error)),
         }
     }
 }

@@ -91,7 +91,7 @@ impl Audit {
         // On its own thread: it writes files.
         task::spawn_thread("audit", collector::run(audit.clone(), journal.clone()));
         task::spawn(writer::run(audit.clone(), journal));
-        task::spawn(retention::run(audit.clone(), keep));
+        retention::start(audit.clone(), keep);
         audit
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
+use minikv_core::jobs::{Progress, Schedule};
 
 use super::Audit;
 use super::batch::{self, Link, Name};
@@ -24,16 +24,21 @@ pub struct Keep {
     pub bytes: u64,
 }
 
-pub(super) async fn run(audit: Audit, keep: Keep) {
-    loop {
-        clock::sleep(INTERVAL).await;
-        match tidy(&audit, keep).await {
-            Ok(()) => {}
-            // Another node does it at this moment.
-            Err(KvError::Refused(Refusal::PreconditionFailed | Refusal::NoSuchKey)) => {}
-            Err(error) => tracing::warn!(%error, "old records of the audit trail stay for now"),
+pub(super) fn start(audit: Audit, keep: Keep) {
+    let jobs = audit.inner.store.kv().jobs().clone();
+    jobs.spawn("audit-retention", Schedule::every(INTERVAL), move || {
+        let audit = audit.clone();
+        async move {
+            match tidy(&audit, keep).await {
+                // A refusal means that another node is doing the same work.
+                Ok(())
+                | Err(KvError::Refused(Refusal::PreconditionFailed | Refusal::NoSuchKey)) => {
+                    Ok(Progress::Idle)
+                }
+                Err(error) => Err(error.into()),
+            }
         }
-    }
+    });
 }
 
 pub(super) async fn tidy(audit: &Audit, keep: Keep) -> Result<(), KvError> {

@@ -86,7 +86,7 @@ impl Closed {
 
 pub async fn run(audit: Audit, journal: Arc<Journal>) {
     let mut chain = None;
-    let mut is_failing = false;
+    let job = audit.inner.store.kv().jobs().register("audit-trail");
     loop {
         let Some(batch) = audit.inner.closed.lock().first() else {
             if audit.inner.closed.lock().is_done() {
@@ -101,13 +101,10 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
                 audit.inner.closed.lock().remove_first();
                 let records = batch.packed.records;
                 audit.inner.written.fetch_add(records, Ordering::Relaxed);
-                is_failing = false;
+                job.succeeded();
             }
             Err(error) => {
-                if !is_failing {
-                    tracing::warn!(%error, "the audit trail waits for the store");
-                }
-                is_failing = true;
+                job.failed(error);
                 clock::sleep(RETRY).await;
             }
         }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::{clock, task};
+use minikv_core::jobs::{Progress, Schedule};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
@@ -52,12 +52,12 @@ impl LastUsed {
     pub fn start(store: Store, keys: Arc<KeyStore>) -> LastUsed {
         let last_used = LastUsed::new(store, keys);
         let writer = last_used.clone();
-        task::spawn(async move {
-            loop {
-                clock::sleep(INTERVAL).await;
-                if let Err(error) = writer.write().await {
-                    tracing::debug!(%error, "the days on which access keys were used wait for the store");
-                }
+        let jobs = last_used.store.kv().jobs();
+        jobs.spawn("key-last-used", Schedule::every(INTERVAL), move || {
+            let writer = writer.clone();
+            async move {
+                writer.write().await?;
+                Ok(Progress::Idle)
             }
         });
         last_used
