@@ -6,6 +6,8 @@
 #                                     writes the summary to docs/compat.md and each promise to compat-tests/results.tsv
 #   compat-tests/run.sh --cluster [CLIENT...]   the fast lane over http, with three nodes. The clients know one of them; the other two are
 #                                     killed in turn and started again, all the time
+#   compat-tests/run.sh --five-nodes [CLIENT...]   the fast lane over http, through a gateway in front of five nodes with three replicas,
+#                                     so that no process hosts every group. Also fails if a background job does
 #   compat-tests/run.sh --user [CLIENT...]   the same as an ordinary user instead of root: one of a tenant of its own, with the policy
 #                                     `readwrite`. No client needs root: only the commands that make users, set quotas or run the server do
 #
@@ -21,10 +23,11 @@ bin=${MINIKV_BIN:-${CARGO_TARGET_DIR:-$here/../target}/release/minikv}
 [ -x "$bin" ] || { echo "no server binary at $bin: run cargo build --release, or set MINIKV_BIN" >&2; exit 2; }
 bin=$(realpath "$bin")
 export MINIKV_BIN=$bin
-full=no cluster=no user=no
+full=no cluster=no five=no user=no
 if [ "${1:-}" = --user ]; then user=yes; shift; fi
 case ${1:-} in
   --full) full=yes; shift ;;
+  --five-nodes) five=yes SCHEME=http; shift ;;
   --cluster) cluster=yes SCHEME=http; shift ;;
 esac
 clients=("$@")
@@ -40,9 +43,10 @@ case ${SCHEME:-both} in
 esac
 
 scratch=$(mktemp -d "${TMPDIR:-/tmp}/minikv-compat.XXXXXX")
-server="" killer=""
+server="" killer="" gateway=""
 stop_server() {
   if [ -n "$killer" ]; then kill "$killer" 2>/dev/null; wait "$killer" 2>/dev/null; killer=""; fi
+  if [ -n "$gateway" ]; then kill "$gateway" 2>/dev/null; wait "$gateway" 2>/dev/null; gateway=""; fi
   if [ -n "$server" ]; then kill "$server" 2>/dev/null; wait "$server" 2>/dev/null; server=""; fi
 }
 trap 'stop_server; rm -rf "$scratch"' EXIT
@@ -88,11 +92,11 @@ start_server() { # SCHEME
   exit 1
 }
 
-# Three nodes on ports of their own: base, base + 10 and base + 20, each with the two after it.
-start_cluster() {
-  local base store="$scratch/cluster"
-  base=$(python3 - <<'PY'
-import random, socket
+# Nodes on ports of their own: base, base + 10 and so on, each with the two after it. Sets `base`.
+start_nodes() { # COUNT
+  local store="$scratch/cluster"
+  base=$(python3 - "$1" <<'PY'
+import random, socket, sys
 def is_free(port):
     with socket.socket() as s:
         try:
@@ -100,23 +104,18 @@ def is_free(port):
         except OSError:
             return False
         return True
-ports = [10 * node + port for node in range(3) for port in range(3)]
+ports = [10 * node + port for node in range(int(sys.argv[1])) for port in range(3)]
 print(next(base for base in random.sample(range(20000, 30000, 30), 300) if all(is_free(base + port) for port in ports)))
 PY
 )
   export SCHEME=http ENDPOINT="http://127.0.0.1:$base" AWS_ENDPOINT_URL="http://127.0.0.1:$base" HTTP_ENDPOINT="http://127.0.0.1:$((base + 1))"
   export STORE=$store/node-0
   MINIKV_ROOT_ACCESS_KEY=compat-test-key MINIKV_ROOT_SECRET_KEY=$root_secret \
-    "$bin" dev-cluster 3 --dir "$store" --base-port "$base" --restart >"$scratch/server.log" 2>&1 &
+    "$bin" dev-cluster "$1" --dir "$store" --base-port "$base" --restart >"$scratch/server.log" 2>&1 &
   server=$!
   for _ in $(seq 900); do
     if grep -q "nodes serve" "$scratch/server.log"; then
       "$bin" cluster upgrade --data-dir "$store/node-0" >/dev/null # users, policies and quotas need it
-      kill_nodes "$store" "$base" &
-      killer=$!
-      # curl repeats nothing by itself, and the clients use it for presigned addresses.
-      printf 'retry = 5\nretry-all-errors\n' >"$scratch/.curlrc"
-      export CURL_HOME=$scratch
       return
     fi
     kill -0 "$server" 2>/dev/null || break
@@ -124,6 +123,33 @@ PY
   done
   tail -n 20 "$scratch/server.log" "$store"/*.log
   echo "the cluster does not start" >&2
+  exit 1
+}
+
+start_cluster() {
+  start_nodes 3
+  kill_nodes "$scratch/cluster" "$base" &
+  killer=$!
+  # curl repeats nothing by itself, and the clients use it for presigned addresses.
+  printf 'retry = 5\nretry-all-errors\n' >"$scratch/.curlrc"
+  export CURL_HOME=$scratch
+}
+
+start_five_nodes_and_gateway() {
+  local invitation s3_port http_port
+  start_nodes 5
+  "$bin" rebalance --yes --data-dir "$STORE" >/dev/null || exit 1
+  invitation=$("$bin" cluster token --role gateway --json --data-dir "$STORE" | python3 -c 'import json, sys; print("{token}@{address}".format(**json.load(sys.stdin)))')
+  s3_port=$(free_port) http_port=$(free_port)
+  MINIKV_JOIN=$invitation "$bin" server --role gateway --s3-addr "127.0.0.1:$s3_port" --http-addr "127.0.0.1:$http_port" >"$scratch/cluster/gateway.log" 2>&1 &
+  gateway=$!
+  export ENDPOINT="http://127.0.0.1:$s3_port" AWS_ENDPOINT_URL="http://127.0.0.1:$s3_port" HTTP_ENDPOINT="http://127.0.0.1:$http_port"
+  for _ in $(seq 300); do
+    curl -sf "$HTTP_ENDPOINT/readyz" >/dev/null && return
+    sleep 0.1
+  done
+  tail -n 20 "$scratch/cluster/gateway.log"
+  echo "the gateway does not start" >&2
   exit 1
 }
 
@@ -159,9 +185,14 @@ version_of() { # FILE
 
 skipped=0
 for scheme in "${schemes[@]}"; do
-  store=$scratch/store-$scheme
-  if [ $cluster = yes ]; then store=$scratch/cluster/node-0; start_cluster; else start_server "$scheme"; fi
-  [ $user = no ] || become_user "$store"
+  if [ $cluster = yes ]; then
+    start_cluster
+  elif [ $five = yes ]; then
+    start_five_nodes_and_gateway
+  else
+    start_server "$scheme"
+  fi
+  [ $user = no ] || become_user "$STORE"
   for client in "${clients[@]}"; do
     export CLIENT=$client BUCKET="compat-${client//_/-}" WORK="$scratch/work-$client"
     mkdir -p "$WORK"
@@ -188,6 +219,9 @@ for scheme in "${schemes[@]}"; do
     rm -rf "$WORK"
   done
   kill -0 "$server" 2>/dev/null || printf 'server\t%s\tit was still alive at the end\tFAIL\t\n' "$SCHEME" >>"$RESULTS"
+  if [ $five = yes ] && grep "background job is failing" "$scratch"/cluster/*.log; then
+    printf 'server\t%s\tno background job fails\tFAIL\t\n' "$SCHEME" >>"$RESULTS"
+  fi
   stop_server
 done
 
@@ -198,7 +232,7 @@ if [ "$failed" -gt 0 ]; then
   awk -F'\t' '$4 == "FAIL" { print "  " $1 "/" $2 " " $3 ": " $5 }' "$RESULTS"
   echo "last lines of the server's log:"
   tail -n 20 "$scratch/server.log"
-  [ $cluster = no ] || tail -n 20 "$scratch"/cluster/*.log
+  [ ! -d "$scratch/cluster" ] || tail -n 20 "$scratch"/cluster/*.log
 fi
 if [ $full = yes ] && [ $# -eq 0 ] && [ "${#schemes[@]}" -eq 2 ]; then
   python3 "$here/report.py" "$RESULTS" "$scratch/versions.tsv" >"$scratch/compat.md" || exit 1

@@ -7,6 +7,8 @@
     reason = "a real process lives in real time"
 )]
 
+mod five_nodes;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -93,6 +95,13 @@ impl Server {
         args: &[&str],
         variables: &[(&str, &str)],
     ) -> Result<Server, String> {
+        if five_nodes::is_enabled() {
+            return five_nodes::start_gateway(dir, args, variables);
+        }
+        Server::spawn(dir, args, variables)
+    }
+
+    fn spawn(dir: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<Server, String> {
         let mut command = minikv(dir, &["server", "--json"]);
         for port in ["--s3-addr", "--http-addr"] {
             if !args.contains(&port) {
