@@ -453,6 +453,7 @@ fn ask_of_damage(dir: &Path, answers: &mut Answers) {
     assert!(damaged, "the object is in no log");
 
     let server = Server::start(dir, &[]);
+    wait_for_failing_job(dir, "audit-trail");
     answers.add(STATUS, &ok(dir, &["status", "--json"]));
     answers.add("repair", &text(&run(dir, &["repair", "--json"]).stdout));
     assert_eq!(server.stop().0, Some(0));
@@ -463,6 +464,18 @@ fn ask_of_damage(dir: &Path, answers: &mut Answers) {
             &ok(dir, &["recover", "--group", &group, "--json"]),
         );
     }
+}
+
+/// The audit trail cannot be written while a group is out of service, because its writer first lists all groups.
+fn wait_for_failing_job(dir: &Path, name: &str) {
+    let line = format!("WARNS  background job {name} has been failing");
+    for _ in 0..600 {
+        if ok(dir, &["status"]).contains(&line) {
+            return;
+        }
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+    panic!("{name} is not reported:\n{}", ok(dir, &["status"]));
 }
 
 /// The commands print what a node answers.
