@@ -7,21 +7,11 @@ use bytes::Bytes;
 use futures::future::join;
 use minikv_core::env::clock;
 use minikv_core::env::sim::Sim;
-use minikv_core::ids::VShard;
 use minikv_core::kv::{AccountId, Conditions, KvError, Limit, Refusal, VersionSelector};
 use minikv_core::node::ClusterVersion;
-use minikv_tests::cluster::nodes::DATA_GROUPS;
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::request_steps::{Hold, RequestSteps, Step};
 use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
-
-/// A key that lies in this data group.
-fn key_in(world: &ThreeNodes, group: u16, name: &str) -> String {
-    let keys = (0..).map(|number| format!("{name}-{number}"));
-    let vshard = |key: &String| VShard::of(world.bucket.id, key.as_bytes());
-    let mut keys = keys.filter(|key| 1 + u16::from(vshard(key).0) % DATA_GROUPS == group);
-    keys.next().unwrap()
-}
 
 /// A cluster of the newest version, and what watches its messages.
 async fn start(seed: u64) -> (ThreeNodes, RequestSteps) {
@@ -95,8 +85,8 @@ async fn while_one_group_hears_late<T>(
 fn a_write_has_room_although_an_object_moves_meanwhile() {
     Sim::new(1).run(async {
         let (world, steps) = start(1).await;
-        let [old, new, waiting] = [(2, "old"), (1, "new"), (2, "waiting")]
-            .map(|(group, name)| key_in(&world, group, name));
+        let [old, new, waiting] =
+            [(2, "old"), (1, "new"), (2, "waiting")].map(|(group, name)| world.key_in(group, name));
         world.put(1, &old, SMALL).await;
         // One more has room. Its place is dealt to the first group.
         set_limit(&world, 1, objects(2)).await;
@@ -121,7 +111,7 @@ fn room_that_is_freed_meanwhile_is_dealt_out_once() {
     Sim::new(2).run(async {
         let (world, steps) = start(2).await;
         let [old, new, more] =
-            [(2, "old"), (1, "new"), (2, "more")].map(|(group, name)| key_in(&world, group, name));
+            [(2, "old"), (1, "new"), (2, "more")].map(|(group, name)| world.key_in(group, name));
         world.put(1, &old, SMALL).await;
         set_limit(&world, 1, objects(1)).await;
         let leader = world.nodes.leader(1).unwrap();

@@ -350,3 +350,23 @@ fn a_single_node_reports_damage_and_never_serves_it() {
     })
     .unwrap();
 }
+
+/// A member that lost its vote may have voted in terms after the leader's. It must never vote in one of them again.
+#[test]
+fn member_that_lost_its_vote_continues_in_an_unused_term() {
+    Sim::new(4).run(async {
+        let world = ThreeNodes::start(4).await;
+        restart_with_a_damaged_log(&world).await;
+        let before = world.node(1).replicas();
+        let ready = || world.node(2).ready().is_ok();
+        world.until("node 2 is ready", SCRUBBED, ready).await;
+        let after = world.node(2).replicas();
+        let pairs = before.iter().zip(&after);
+        let repaired: Vec<_> = pairs.filter(|(_, after)| after.installs > 0).collect();
+        assert!(!repaired.is_empty());
+        for (before, after) in repaired {
+            // More elections than it can have missed.
+            assert!(after.term > before.term + 1_000, "{before:?}, {after:?}");
+        }
+    });
+}

@@ -43,6 +43,8 @@ mod lost_majority_tests;
 mod options;
 #[cfg(test)]
 mod quota_tests;
+#[cfg(test)]
+mod read_tests;
 mod recover;
 #[cfg(test)]
 mod refused_tests;
@@ -61,6 +63,8 @@ mod timer_tests;
 mod transact_tests;
 mod transport;
 mod twin_file;
+#[cfg(test)]
+mod unlink_tests;
 mod upkeep;
 
 pub use crate::log::FsyncPolicy;

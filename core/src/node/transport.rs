@@ -616,6 +616,37 @@ mod tests {
         });
     }
 
+    /// Every run of a node numbers its requests from the same start.
+    #[test]
+    fn response_to_another_run_is_ignored() {
+        run(1, async {
+            let net = Arc::new(Narrow::default());
+            let transport = transport(net.clone());
+            let what = ask::What::ReadIndex(peer::ReadIndex {});
+            let timeout = Duration::from_secs(1);
+            let asked = task::spawn(transport.peers().ask(NodeId(2), GroupId(1), what, timeout));
+            clock::sleep(Duration::from_millis(100)).await;
+            let number = net.sent.lock()[0].1.number;
+            let this_run = transport.inner.boots.own().number;
+            for (asked_in_boot, index) in [(this_run - 1, 9), (this_run, 5)] {
+                let outcome = Some(peer::read_at::Outcome::Index(index));
+                let what = Some(reply::What::ReadAt(peer::ReadAt { outcome }));
+                let response = peer::Message {
+                    from: 2,
+                    content: Some(Content::Reply(peer::Reply { what })),
+                    ..transport.inner.message(number, asked_in_boot)
+                };
+                transport
+                    .inner
+                    .receive(NodeId(2), response.encode_to_vec().into());
+            }
+            let Ok(reply::What::ReadAt(response)) = asked.await.unwrap() else {
+                panic!("no response");
+            };
+            assert_eq!(response.outcome, Some(peer::read_at::Outcome::Index(5)));
+        });
+    }
+
     /// An election must not wait until an object's bytes have gone out.
     #[test]
     fn votes_and_heartbeats_never_wait_behind_entries_or_frames() {

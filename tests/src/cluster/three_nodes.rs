@@ -6,12 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use minikv_core::env::clock;
-use minikv_core::env::sim::SimNet;
+use minikv_core::env::sim::{Latency, SimNet};
+use minikv_core::ids::VShard;
 use minikv_core::kv::{Bucket, CreateBucket, Kv, KvError, VersionSelector, Versioning};
 use minikv_core::node::Node;
 
 use crate::client::TENANT;
-use crate::cluster::nodes::Nodes;
+use crate::cluster::nodes::{DATA_GROUPS, Nodes, usual_latency};
 use crate::cluster::objects::{content, put_bytes};
 use crate::cluster::trace::Trace;
 
@@ -64,6 +65,44 @@ impl ThreeNodes {
             Some(running) => running,
             None => panic!("node {node} does not run"),
         }
+    }
+
+    /// A key that is stored in this data group.
+    pub fn key_in(&self, group: u16, name: &str) -> String {
+        let mut number = 0;
+        loop {
+            let key = format!("{name}-{number}");
+            let vshard = VShard::of(self.bucket.id, key.as_bytes());
+            if 1 + u16::from(vshard.0) % DATA_GROUPS == group {
+                return key;
+            }
+            number += 1;
+        }
+    }
+
+    /// The leader of a group, and its two followers.
+    pub fn roles(&self, group: u16) -> (u64, [u64; 2]) {
+        match self.nodes.leader(group) {
+            Some(leader) => (leader, [leader % 3 + 1, (leader + 1) % 3 + 1]),
+            None => panic!("group {group} has no leader"),
+        }
+    }
+
+    /// Cuts a node off from the other two, in both directions.
+    pub fn isolate(&self, node: u64) {
+        for other in (1..=3).filter(|other| *other != node) {
+            self.net.cut(node, other);
+            self.net.cut(other, node);
+        }
+    }
+
+    /// From now on every fsync of a node takes this long.
+    pub fn slow_fsyncs(&self, node: u64, duration: Duration) {
+        let latency = Latency {
+            sync: (duration, duration),
+            ..usual_latency()
+        };
+        self.nodes.set_latency(node, latency);
     }
 
     /// Writes the object of a value through a node.

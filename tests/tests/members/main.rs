@@ -1,13 +1,19 @@
 //! Nodes join a simulated cluster, leave it and come back. Nothing that was written is lost, and clients continue.
+//! `consensus`, `copies`, `reads` and `retries` test single rules that every member must follow.
 #![allow(clippy::unwrap_used)]
 
 mod changes;
 mod clocks;
 mod coming_back;
+mod consensus;
+mod copies;
 mod full_disks;
 mod gateways;
+mod leaving;
 mod moving;
+mod reads;
 mod remote_groups;
+mod retries;
 mod transactions;
 mod upgrades;
 

@@ -397,6 +397,7 @@ fn there_is_one_decision_and_a_late_pending_changes_nothing() {
     );
     let open = Body::OpenSession(wire::OpenSession::default());
     assert!(matches!(w.command(s, 9, 9, open, b""), Answer::Done(_)));
+    assert_eq!(w.answer(drop(&t, &[1])), not_yet, "only group 2 is missing");
     assert_eq!(w.done(drop(&t, &[1, 2])), Done::Nothing);
     assert_eq!(
         w.command(s, 3, 3, pending(&t), b""),

@@ -1,0 +1,24 @@
+//! Reads that share a confirmation round with a request of another node.
+#![allow(clippy::unwrap_used)]
+
+use futures::future::join3;
+use minikv_proto::peer::read_at::Outcome;
+
+use super::cluster_tests::Nodes;
+use crate::env::sim::run;
+use crate::ids::GroupId;
+
+/// A round for a peer ends at its first failure. A local read has its own deadline.
+#[test]
+fn read_is_retried_when_the_round_that_it_joined_fails() {
+    run(1, async {
+        let nodes = Nodes::start(1, 3, |_| {}, |_| {}).await;
+        nodes.lead(GroupId(1), 1).await;
+        let follower = nodes.node(2).router.groups.get(GroupId(1)).unwrap();
+        // The first request runs a round, the second opens the next one, and the read joins that.
+        let for_peer = || follower.read_index_for_peer();
+        let (_, second, read) = join3(for_peer(), for_peer(), follower.confirm_read()).await;
+        assert!(matches!(second.outcome, Some(Outcome::Refused(_))));
+        read.unwrap();
+    });
+}

@@ -1,0 +1,107 @@
+//! A member's copies of chunks: missing ones are listed, late ones are dropped, and damaged ones are never served or spread.
+
+use std::time::Duration;
+
+use minikv_core::env::clock;
+use minikv_core::env::sim::{Fault, OpKind, Sim};
+use minikv_core::kv::{Conditions, VersionSelector};
+use minikv_tests::cluster::objects::content;
+use minikv_tests::cluster::request_steps::{Hold, RequestSteps};
+use minikv_tests::cluster::three_nodes::{LARGE, ThreeNodes};
+use minikv_tests::on_disk::{Kind, Record, spots};
+
+const SETTLED: Duration = Duration::from_secs(60);
+
+/// A cluster in which every node has a copy of the large object `key`.
+async fn with_large_object() -> ThreeNodes {
+    let world = ThreeNodes::start(1).await;
+    world.put(1, "key", LARGE).await;
+    world.settle(SETTLED).await;
+    world
+}
+
+fn watch(world: &ThreeNodes) -> RequestSteps {
+    let steps = RequestSteps::default();
+    let watching = steps.clone();
+    world.net.tap(move |message| watching.watch(message));
+    steps
+}
+
+#[test]
+fn missing_copy_stays_listed_until_it_is_fetched() {
+    Sim::new(1).run(async {
+        let world = ThreeNodes::start(1).await;
+        let steps = watch(&world);
+        let hold = steps.hold(Hold::Frames(3));
+        world.put(1, &world.key_in(1, "key"), LARGE).await;
+        // Longer than an attempt to fetch it takes.
+        for second in 0..25 {
+            let missing = world.node(1).missing_copies().remove(&1).unwrap();
+            assert!(missing.unwrap().contains_key(&3), "after {second} s");
+            clock::sleep(Duration::from_secs(1)).await;
+        }
+        steps.release(hold);
+        world.settle(SETTLED).await;
+    });
+}
+
+#[test]
+fn frame_that_arrives_after_its_object_was_released_is_not_kept() {
+    Sim::new(1).run(async {
+        let world = ThreeNodes::start(1).await;
+        let steps = watch(&world);
+        let hold = steps.hold(Hold::Frames(3));
+        world.put(1, "key", LARGE).await;
+        let late = steps.release(hold);
+        assert!(!late.is_empty());
+        let (kv, current) = (world.node(1).kv(), VersionSelector::Current);
+        let deleted = kv.delete(&world.bucket, "key".into(), current, Conditions::default());
+        deleted.await.unwrap();
+        world.settle(SETTLED).await;
+        for (from, to, message) in late {
+            world.net.deliver(from, to, message);
+        }
+        clock::sleep(Duration::from_secs(1)).await;
+        assert_eq!(world.node(3).unsettled_storage(&[]).unwrap(), [""; 0]);
+    });
+}
+
+/// Damaged bytes under a new checksum would pass every later scrub.
+#[test]
+fn repaired_copy_has_the_original_bytes() {
+    Sim::new(1).run(async {
+        let world = with_large_object().await;
+        assert!(world.damage(2, LARGE) > 0);
+        // The read finds the damage, and starts the repair.
+        world.get(2, "key").await;
+        clock::sleep(Duration::from_secs(3)).await;
+        assert_eq!(world.damaged(2).await, [""; 0]);
+        assert!(world.get(2, "key").await == content(LARGE));
+    });
+}
+
+#[test]
+fn object_that_is_damaged_on_every_member_is_not_served() {
+    Sim::new(1).run(async {
+        let world = with_large_object().await;
+        for node in 1..=3 {
+            assert!(world.damage(node, LARGE) > 0);
+        }
+        assert!(world.try_get(2, "key").await.is_err());
+    });
+}
+
+/// The disk returns an intact record of the same length, from another position.
+#[test]
+fn misdirected_read_does_not_return_another_chunk() {
+    Sim::new(1).run(async {
+        let world = with_large_object().await;
+        let disk = world.nodes.disk(2);
+        let mut frames = spots(&disk);
+        frames.retain(|spot| spot.kind == Kind::RecordPayload(Record::Frame));
+        assert_eq!(frames[0].len, frames[1].len);
+        let distance = frames[1].at as i64 - frames[0].at as i64;
+        disk.fail_rate(OpKind::Read, 1_000_000, Fault::Misdirect(distance));
+        assert!(world.get(2, "key").await == content(LARGE));
+    });
+}

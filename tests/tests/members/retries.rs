@@ -1,0 +1,78 @@
+//! A conditional write takes effect once and gets a true response, also if it races with another one or its response is lost.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join;
+use minikv_core::env::clock;
+use minikv_core::env::sim::Sim;
+use minikv_core::kv::{Conditions, KvError, NewContent, NewVersion};
+use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
+
+const GROUP: u16 = 1;
+
+/// Writes a key through a node, unless it exists.
+async fn create(world: &ThreeNodes, node: u64, key: &str) -> Result<(), KvError> {
+    let new = NewVersion {
+        etag: node.to_string(),
+        size: 1,
+        ..NewVersion::default()
+    };
+    let conditions = Conditions {
+        if_none_match: Some(vec!["*".to_owned()]),
+        ..Conditions::default()
+    };
+    let (kv, key) = (world.node(node).kv(), Bytes::from(key.to_owned()));
+    let content = NewContent::Inline(Bytes::from_static(b"x"));
+    let written = kv.put(&world.bucket, key, new, content, conditions).await;
+    written.map(drop)
+}
+
+/// A cluster in which a follower has a session with its leader. Returns the leader and that follower, too.
+async fn start() -> (ThreeNodes, u64, u64) {
+    let world = ThreeNodes::start(1).await;
+    let (leader, [follower, _]) = world.roles(GROUP);
+    let key = world.key_in(GROUP, "first");
+    world.put(leader, &key, SMALL).await;
+    world.put(follower, &key, SMALL).await;
+    (world, leader, follower)
+}
+
+#[test]
+fn only_one_of_two_racing_creates_succeeds() {
+    Sim::new(1).run(async {
+        let (world, leader, follower) = start().await;
+        let key = world.key_in(GROUP, "key");
+        let racing = join(create(&world, leader, &key), create(&world, follower, &key));
+        let (one, other) = racing.await;
+        assert!(one.is_ok() != other.is_ok(), "{one:?}, {other:?}");
+    });
+}
+
+/// A retry that was executed again would fail on the object that its first attempt created.
+#[test]
+fn create_succeeds_although_its_first_response_is_lost() {
+    Sim::new(1).run(async {
+        let (world, leader, follower) = start().await;
+        let key = world.key_in(GROUP, "key");
+        world.net.cut(leader, follower);
+        let heal = async {
+            clock::sleep(Duration::from_millis(300)).await;
+            world.net.clear_cuts();
+        };
+        let (created, ()) = join(create(&world, follower, &key), heal).await;
+        created.unwrap();
+    });
+}
+
+#[test]
+fn write_without_any_response_has_an_unknown_outcome() {
+    Sim::new(1).run(async {
+        let (world, leader, follower) = start().await;
+        let key = world.key_in(GROUP, "key");
+        (1..=3).for_each(|other| world.net.cut(other, follower));
+        let created = create(&world, follower, &key).await;
+        assert!(matches!(created, Err(KvError::Unknown(_))), "{created:?}");
+        assert_eq!(world.get(leader, &key).await, "x");
+    });
+}
