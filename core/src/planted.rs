@@ -1,9 +1,12 @@
 //! Bugs planted on purpose, to see whether the suite notices them.
 //!
-//! With the feature `planted`, one of them can be switched on by name at run time: `simulate --plant BUG` of minikv-tests. Without the
-//! feature nothing of them is compiled. The server refuses to be built with it.
+//! With the feature `planted`, the environment variable `MINIKV_PLANT` switches one of them on by name, in any test; so does
+//! `simulate --plant BUG` of minikv-tests. Without the feature none is compiled. The server refuses to be built with it.
 //!
-//! Elsewhere: the list of bugs, with what each breaks and which check catches it (`tests/src/planted.rs`, `simulate --planted`).
+//! Elsewhere: the list of bugs, with what each breaks and which test catches it (`tests/src/planted.rs`, `simulate --planted`).
+
+/// The environment variable that names the bug to switch on. A build without the feature does not read it.
+pub const VARIABLE: &str = "MINIKV_PLANT";
 
 /// Whether this build has planted bugs in it.
 pub const PLANTED: bool = cfg!(feature = "planted");
@@ -46,16 +49,17 @@ macro_rules! planted {
 mod switch {
     use std::sync::OnceLock;
 
-    static ON: OnceLock<String> = OnceLock::new();
+    static ON: OnceLock<Option<String>> = OnceLock::new();
 
-    /// Switches one bug on for the rest of the process. False: another one is on.
+    /// Switches one bug on for the rest of the process. False: it is too late to choose.
     pub fn plant(name: &str) -> bool {
-        ON.set(name.to_owned()).is_ok()
+        ON.set(Some(name.to_owned())).is_ok()
     }
 
     #[doc(hidden)]
     pub fn is_on(name: &str) -> bool {
-        ON.get().is_some_and(|on| on == name)
+        let on = ON.get_or_init(|| std::env::var(super::VARIABLE).ok());
+        on.as_deref() == Some(name)
     }
 }
 

@@ -6,7 +6,8 @@
 //!                             steps (what the node does), phases (first start, work, recovery),
 //!                             crash (every crash of a few steps), crash_cycles (many crashes in a row),
 //!                             on_disk and damaged (flipped bits)
-//!   a simulated cluster       cluster (nodes, network, clients, faults), invariants (what must hold), planted (bugs to test the tests)
+//!   a simulated cluster       cluster (nodes, network, clients, faults), invariants (what must hold)
+//!   tests of the tests        planted (bugs that can be switched on), planted_check (whether one was caught)
 //!   real processes            server (starts and kills them), s3 (talks to them), load (keeps the history),
 //!                             rerun (tests that need their own namespaces)
 //!   rng                       random choices by a seed
@@ -31,6 +32,7 @@ pub mod on_disk;
 pub mod oracle;
 pub mod phases;
 pub mod planted;
+pub mod planted_check;
 pub mod rerun;
 pub mod rng;
 pub mod s3;
@@ -42,9 +44,10 @@ pub mod world;
 /// Switches a planted bug on for the rest of the process, in a build that has some.
 #[cfg(feature = "planted")]
 pub fn plant(bug: &str) -> Result<(), String> {
-    match minikv_core::planted::plant(bug) {
-        true => Ok(()),
-        false => Err("another bug is planted already".to_owned()),
+    if minikv_core::planted::plant(planted::find(bug)?.name) {
+        Ok(())
+    } else {
+        Err("another bug is planted already".to_owned())
     }
 }
 

@@ -1,148 +1,160 @@
 //! The planted bugs: mistakes that can be switched on in the core, to see whether a test notices them.
 //!
 //! ```text
-//!   simulate --planted                                        prints this table
-//!   simulate --first --plant BUG --faults ... --clients ...   runs with one bug, in a build with `--features planted`
+//!   simulate --planted       prints this table
+//!   planted-bugs [BUG...]    checks that each test passes without its bug and fails with it
 //! ```
-//! Always true: the table has exactly the bugs that core/src names (`tests/planted.rs`).
+//! Always true: the table has exactly the bugs that core/src names, and the tests that it names exist (`tests/planted.rs`).
 //!
-//! Elsewhere: the switch (`core/src/planted.rs`).
+//! Elsewhere: the switch (`core/src/planted.rs`), what counts as caught (`planted_check`).
 
 use std::fmt;
 
+#[derive(Debug)]
 pub struct PlantedBug {
     pub name: &'static str,
     /// What the core does wrong while the bug is on.
     pub effect: &'static str,
-    pub caught: Caught,
+    pub caught_by: CaughtBy,
 }
 
-pub enum Caught {
-    /// By a check (a file of `invariants`, where the name is one), within 60 seeds of `simulate` with these flags. Without flags: with
-    /// all faults and clients.
-    By(&'static str, &'static str),
-    /// Not within 60 seeds. Why, as far as that is known.
-    NotYet(&'static str),
+/// Prefer a test: it takes a fraction of the time, and does not depend on the luck of a seed.
+#[derive(Debug)]
+pub enum CaughtBy {
+    /// A unit test of minikv-core, by its full path.
+    Unit(&'static str),
+    /// A test binary of minikv-tests, and a test in it.
+    Integration(&'static str, &'static str),
+    /// The flags with which some seed of `simulate --mix fixed` fails.
+    Simulation(&'static str),
 }
 
-use Caught::{By, NotYet};
+use CaughtBy::{Integration, Simulation, Unit};
 
-const DISKS: &str = "--faults disks,kill,power,wipe";
-const MEMBERSHIP: &str = "--faults all,membership";
+/// The bug of this name.
+pub fn find(name: &str) -> Result<&'static PlantedBug, String> {
+    let bug = ALL.iter().find(|bug| bug.name == name);
+    bug.ok_or_else(|| format!("unknown bug {name}; `simulate --planted` lists all"))
+}
 
-const fn bug(name: &'static str, effect: &'static str, caught: Caught) -> PlantedBug {
+const fn bug(name: &'static str, effect: &'static str, caught_by: CaughtBy) -> PlantedBug {
     PlantedBug {
         name,
         effect,
-        caught,
+        caught_by,
     }
 }
 
 #[rustfmt::skip]
-pub const ALL: [PlantedBug; 80] = [
+pub static ALL: &[PlantedBug] = &[
     // Raft
-    bug("append-failure-is-success", "an append without an answer counts as stored, so an entry is committed without a majority", By("agreement: an entry is committed in two terms", "")),
-    bug("append-not-fsynced", "entries are acknowledged before their fsync", By("agreement: an entry is committed in two terms", "")),
-    bug("apply-before-local-fsync", "an entry is applied before its record is durable on this node", By("the node itself: a payload has no place", "")),
-    bug("leader-restored-at-start", "a leader that restarts continues without an election", By("agreement: an entry changes", "")),
-    bug("pre-vote-granted-on-failure", "a pre-vote without an answer counts as granted", By("agreement: a node campaigns without a majority", "")),
-    bug("read-before-applied", "a member answers a read before it has applied the read index", By("a wrong refusal: no such bucket", "")),
-    bug("read-gives-up-with-another", "a read fails with the round of another read that it had joined", NotYet("")),
-    bug("read-without-round", "the leader returns its index without confirming that it leads", By("linearizable", "")),
-    bug("joined-read-round", "a read joins a round that began before it", By("a wrong refusal: no such upload", "")),
-    bug("list-without-round", "listings read this node's replicas without asking for a read index", By("linearizable", "")),
-    bug("vote-for-a-shorter-log", "a node votes for a candidate with an older log", By("progress: a leader without followers", "")),
-    bug("vote-not-fsynced", "a vote is sent before its fsync", By("agreement: a node votes for two candidates in one term", "")),
+    bug("append-failure-is-success", "an append without an answer counts as stored, so an entry is committed without a majority", Integration("members", "consensus::isolated_leader_acknowledges_no_write")),
+    bug("append-not-fsynced", "entries are acknowledged before their fsync", Integration("members", "consensus::write_waits_for_the_fsync_of_a_follower")),
+    bug("apply-before-local-fsync", "an entry is applied before its record is durable on this node", Integration("members", "consensus::follower_applies_an_entry_only_after_its_own_fsync")),
+    bug("leader-restored-at-start", "a leader that restarts continues without an election", Integration("members", "consensus::restarted_leader_does_not_continue_its_term")),
+    bug("pre-vote-granted-on-failure", "a pre-vote without an answer counts as granted", Integration("members", "consensus::isolated_follower_keeps_its_term")),
+    bug("read-before-applied", "a member answers a read before it has applied the read index", Integration("members", "reads::read_on_a_lagging_follower_sees_the_acknowledged_write")),
+    bug("read-gives-up-with-another", "a read fails with the round of another read that it had joined", Unit("node::read_tests::read_is_retried_when_the_round_that_it_joined_fails")),
+    bug("read-without-round", "the leader returns its index without confirming that it leads", Integration("members", "reads::isolated_leader_answers_no_read")),
+    bug("joined-read-round", "a read joins a round that began before it", Unit("group::read::tests::a_read_waits_for_a_round_that_begins_after_it")),
+    bug("list-without-round", "listings read this node's replicas without asking for a read index", Integration("members", "reads::isolated_node_answers_no_listing")),
+    bug("vote-for-a-shorter-log", "a node votes for a candidate with an older log", Integration("members", "consensus::follower_that_missed_a_write_is_not_elected")),
+    bug("vote-not-fsynced", "a vote is sent before its fsync", Integration("members", "consensus::vote_is_granted_only_after_its_fsync")),
     // Snapshots
-    bug("applied-mark-behind", "the state names one applied entry less than it has", By("the node itself: entries must come in order", "")),
-    bug("half-installed-snapshot", "a member switches to a snapshot before it has all payloads", By("a read: a payload is missing", "")),
-    bug("install-keeps-old-overlay", "rows that no checkpoint held yet stay above an installed snapshot", By("copies, usage, linearizable", "")),
-    bug("refused-state-is-installed", "a snapshot that openraft refused is remembered as installed", NotYet("")),
+    bug("applied-mark-behind", "the state names one applied entry less than it has", Unit("node::changes_tests::a_token_outlives_a_crash")),
+    bug("half-installed-snapshot", "a member switches to a snapshot before it has all payloads", Integration("scrub", "a_payload_missing_in_a_snapshot_is_read_from_another_member")),
+    bug("install-keeps-old-overlay", "rows that no checkpoint held yet stay above an installed snapshot", Unit("engine::conformance::behaviour::on_native::installed_checkpoint_replaces_everything")),
+    bug("refused-state-is-installed", "a snapshot that openraft refused is remembered as installed", Unit("node::copies_tests::a_refused_snapshot_leaves_nothing_on_the_disk")),
     // Boots
-    bug("boot-lineage-ignored", "a higher boot number is enough, so an old copy of a disk is accepted after a few starts", By("the audit: a node that lost its disk is not refused", "")),
-    bug("boot-not-confirmed-before-vote", "a node votes and acknowledges entries before its boot is confirmed", By("boots", "")),
-    bug("boot-number-ignored", "every boot is confirmed", By("the audit: a node that lost its disk is not refused", "")),
-    bug("reply-to-another-run", "a node takes answers to its earlier run", By("boots", "--faults late-replies --clients objects")),
+    bug("boot-lineage-ignored", "a higher boot number is enough, so an old copy of a disk is accepted after a few starts", Unit("node::boot::known::tests::a_disk_restored_from_an_old_copy_is_refused")),
+    bug("boot-not-confirmed-before-vote", "a node votes and acknowledges entries before its boot is confirmed", Unit("node::boot::exchange::tests::a_member_that_comes_back_does_not_wait_for_removed_founders")),
+    bug("boot-number-ignored", "every boot is confirmed", Unit("node::boot::known::tests::a_disk_restored_from_an_old_copy_is_refused")),
+    bug("reply-to-another-run", "a node takes answers to its earlier run", Unit("node::transport::tests::response_to_another_run_is_ignored")),
     // Sessions
-    bug("conditions-checked-by-the-gateway", "conditions are checked by a read before the write, not by apply", By("linearizable", "")),
-    bug("retry-without-session", "a repeated command carries no session", By("a wrong refusal", "")),
-    bug("session-result-not-looked-up", "apply executes a repeated command again", By("linearizable", "")),
-    bug("unknown-is-not-done", "a command without an answer counts as not executed", By("linearizable", "")),
+    bug("conditions-checked-by-the-gateway", "conditions are checked by a read before the write, not by apply", Integration("members", "retries::only_one_of_two_racing_creates_succeeds")),
+    bug("retry-without-session", "a repeated command carries no session", Integration("members", "retries::create_succeeds_although_its_first_response_is_lost")),
+    bug("session-result-not-looked-up", "apply executes a repeated command again", Unit("state::tests::sessions::a_second_delivery_gets_the_first_ones_answer")),
+    bug("unknown-is-not-done", "a command without an answer counts as not executed", Integration("members", "retries::write_without_any_response_has_an_unknown_outcome")),
     // State
-    bug("apply-by-its-own-clock", "apply uses the clock of its node", By("copies", "")),
-    bug("bucket-delete-without-prepare-check", "a bucket that has objects can be deleted", By("bucket_life", "")),
-    bug("stale-bucket-epoch", "a group ignores that a command was planned with newer settings of the bucket", By("versioned", "--faults facts-late --clients versions,buckets")),
-    bug("version-order-by-clock", "the version with the later clock is the newest", By("linearizable", "")),
+    bug("apply-by-its-own-clock", "apply uses the clock of its node", Unit("state::tests::objects::last_modified_never_goes_back_within_a_key")),
+    bug("bucket-delete-without-prepare-check", "a bucket that has objects can be deleted", Unit("state::tests::delete_bucket::a_bucket_with_something_in_it_stays_as_it_was")),
+    bug("stale-bucket-epoch", "a group ignores that a command was planned with newer settings of the bucket", Unit("state::tests::objects::a_command_planned_with_other_facts_is_planned_anew")),
+    bug("version-order-by-clock", "the version with the later clock is the newest", Integration("members", "reads::overwrite_wins_although_the_clocks_went_back")),
     // Transactions
-    bug("answer-before-the-commit", "the client is told \"done\" before the commit entry is committed", By("linearizable", "")),
-    bug("commit-before-every-yes", "the coordinator commits once its own group has prepared", By("linearizable", "")),
-    bug("commit-over-aborted", "a transaction commits after its abort was committed", By("linearizable", "")),
-    bug("no-record-is-aborted", "an intent without a transaction record is removed without committing the abort", By("linearizable", "")),
-    bug("participant-not-told", "the coordinator drops its record although a participant has not heard the outcome", By("pairs", "")),
-    bug("pending-over-aborted", "a late `pending` is accepted after the abort was committed", By("linearizable", "--faults driver-delay --clients objects")),
-    bug("reader-takes-the-old-value", "a reader that meets an intent returns the old value, whatever was decided", By("linearizable", "")),
-    bug("record-dropped-unconfirmed", "a transaction record is dropped before all participants have confirmed the outcome", NotYet("a participant would have to be unreachable for longer than three tries take")),
-    bug("silence-is-an-abort", "a commit without an answer counts as aborted", By("linearizable", "--faults driver-delay --clients objects")),
-    bug("written-over-an-intent", "a write ignores the intent on its key", By("the node itself: the commit finds no intent", "")),
+    bug("answer-before-the-commit", "the client is told \"done\" before the commit entry is committed", Unit("txn::model::search::one_transaction_survives_every_single_fault")),
+    bug("commit-before-every-yes", "the coordinator commits once its own group has prepared", Unit("txn::model::search::one_transaction_survives_every_single_fault")),
+    bug("commit-over-aborted", "a transaction commits after its abort was committed", Unit("state::tests::transactions::there_is_one_decision_and_a_late_pending_changes_nothing")),
+    bug("no-record-is-aborted", "an intent without a transaction record is removed without committing the abort", Unit("txn::recovery::tests::only_a_record_decides")),
+    bug("participant-not-told", "the coordinator drops its record although a participant has not heard the outcome", Unit("node::tests::writes_over_several_groups_happen_together")),
+    bug("pending-over-aborted", "a late `pending` is accepted after the abort was committed", Unit("state::tests::transactions::there_is_one_decision_and_a_late_pending_changes_nothing")),
+    bug("reader-takes-the-old-value", "a reader that meets an intent returns the old value, whatever was decided", Unit("node::tests::writes_over_several_groups_happen_together")),
+    bug("record-dropped-unconfirmed", "a transaction record is dropped before all participants have confirmed the outcome", Unit("state::tests::transactions::there_is_one_decision_and_a_late_pending_changes_nothing")),
+    bug("silence-is-an-abort", "a commit without an answer counts as aborted", Unit("txn::coordinator::tests::an_unknown_commit_is_never_proposed_again")),
+    bug("written-over-an-intent", "a write ignores the intent on its key", Unit("state::tests::transactions::an_intent_stops_every_other_write_until_it_is_decided")),
     // The feed of changes
-    bug("change-position-by-sequence", "a change lies in the feed where its version got its sequence, not where it became visible", By("feed", "--clients objects,watchers")),
-    bug("token-skips-a-group", "a token passes over the changes of a group for which a page had no room", By("feed", "--clients objects,watchers")),
+    bug("change-position-by-sequence", "a change lies in the feed where its version got its sequence, not where it became visible", Unit("state::tests::changes::a_transaction_is_told_when_it_becomes_visible")),
+    bug("token-skips-a-group", "a token passes over the changes of a group for which a page had no room", Integration("members", "reads::small_pages_of_the_change_feed_skip_no_change")),
     // Limits
-    bug("debt-not-paid-first", "groups get shares although more is stored than the limit allows, so deletes pay for writes", By("limits", "--clients limits")),
-    bug("freed-room-counts-twice", "a group may use what deletes free while the room is dealt out, and the deal counts it, too", By("limits", "--faults deals-late --clients limits")),
-    bug("refused-while-room-moves", "a write is refused by what groups used at different times", NotYet("`a_write_has_room_although_an_object_moves_meanwhile` tests the rule")),
+    bug("debt-not-paid-first", "groups get shares although more is stored than the limit allows, so deletes pay for writes", Unit("state::deal::tests::a_limit_below_the_usage_deals_out_nothing")),
+    bug("freed-room-counts-twice", "a group may use what deletes free while the room is dealt out, and the deal counts it, too", Unit("state::tests::allowances::what_is_freed_while_the_room_is_dealt_out_waits_for_the_next_deal")),
+    bug("refused-while-room-moves", "a write is refused by what groups used at different times", Integration("quotas", "a_write_has_room_although_an_object_moves_meanwhile")),
     // Times to live
-    bug("time-out-by-sequence", "a time-out removes the version that it has waited for, although that was renewed", By("locks", "--clients locks")),
-    bug("timers-by-the-wall-clock", "a leader counts short times to live by its wall clock", By("locks", "--faults wall-jump --clients locks")),
+    bug("time-out-by-sequence", "a time-out removes the version that it has waited for, although that was renewed", Unit("state::tests::timers::a_renewal_always_wins_over_the_time_out_before_it")),
+    bug("timers-by-the-wall-clock", "a leader counts short times to live by its wall clock", Unit("leader::timers::tests::a_short_time_to_live_does_not_care_about_the_wall_clock")),
     // Chunks
-    bug("claim-below-majority", "a claim needs one copy only", By("a read, chunks: the only copy was on a lost disk", "--faults wipe-holder --clients objects,quitters")),
-    bug("claims-not-looked-for", "a member fetches only copies that are on the list of missing ones", By("chunks: a copy is missing and not listed", "")),
-    bug("copies-told-before-they-are-stored", "a claim names every member as a holder", By("chunks: a copy is missing and not listed", "")),
-    bug("copy-confirmed-unfetched", "a member confirms a missing copy without fetching it", By("chunks: a copy is missing and not listed", "")),
-    bug("frame-acknowledged-before-fsync", "a frame is acknowledged before its fsync", By("chunks: a copy is missing and not listed", "")),
-    bug("frames-of-closed-stages-taken", "a member stores frames of stages that have ended", By("chunks: a frame is kept that nothing names", "")),
-    bug("late-claim-applies", "a claim of a closed stage is applied", By("progress: the group has stopped", "--faults gateway-delay,delay --clients objects,quitters")),
-    bug("no-second-look-at-the-stage", "a frame is kept although its stage ended while it was written", By("chunks: a frame is kept that nothing names", "--faults slow-disk --clients quitters,objects")),
-    bug("pins-ignored", "chunks are released although somebody still reads them", By("downloads: a slow download is cut off", "")),
-    bug("reads-ask-nobody", "a GET does not ask other members for missing or damaged bytes", By("a read: a frame is missing", "")),
-    bug("recovered-frames-not-judged", "frames that recovery found stay, even if nothing names them", NotYet("a crash would have to come between the fsync of a late frame and its deletion")),
-    bug("released-at-once", "the next sweep releases freed chunks, whoever reads them", By("a read: a slow reader is cut off", "")),
-    bug("released-by-the-wall-clock", "a leader trusts the wall clock of the node that freed a chunk", By("chunks: freed chunks are not released in time", "")),
-    bug("short-list-not-kept", "a claim does not list missing copies", By("chunks: a copy is missing and not listed", "")),
+    bug("claim-below-majority", "a claim needs one copy only", Unit("state::tests::members::a_claim_needs_a_majority_and_the_rest_goes_on_the_short_list")),
+    bug("claims-not-looked-for", "a member fetches only copies that are on the list of missing ones", Unit("store::repair_queue::tests::when_the_queue_is_full_everything_is_checked")),
+    bug("copies-told-before-they-are-stored", "a claim names every member as a holder", Integration("members", "copies::missing_copy_stays_listed_until_it_is_fetched")),
+    bug("copy-confirmed-unfetched", "a member confirms a missing copy without fetching it", Integration("members", "copies::missing_copy_stays_listed_until_it_is_fetched")),
+    bug("frame-acknowledged-before-fsync", "a frame is acknowledged before its fsync", Integration("members", "consensus::upload_waits_for_the_fsync_of_its_frames")),
+    bug("frames-of-closed-stages-taken", "a member stores frames of stages that have ended", Integration("members", "copies::frame_that_arrives_after_its_object_was_released_is_not_kept")),
+    bug("late-claim-applies", "a claim of a closed stage is applied", Unit("state::tests::objects::a_late_claim_of_an_abandoned_stage_dies")),
+    bug("no-second-look-at-the-stage", "a frame is kept although its stage ended while it was written", Unit("store::stage_watch::tests::a_snapshot_ends_only_the_watches_before_it")),
+    bug("pins-ignored", "chunks are released although somebody still reads them", Integration("members", "moving::a_download_ends_although_its_node_lets_go_of_the_group")),
+    bug("reads-ask-nobody", "a GET does not ask other members for missing or damaged bytes", Integration("chunks", "damaged_chunks_are_read_from_another_member_and_repaired")),
+    bug("recovered-frames-not-judged", "frames that recovery found stay, even if nothing names them", Unit("node::sim_tests::a_copy_of_a_payload_that_nobody_names_is_not_kept")),
+    bug("released-at-once", "the next sweep releases freed chunks, whoever reads them", Integration("chunks", "a_clock_that_jumps_takes_nothing_from_a_reader")),
+    bug("released-by-the-wall-clock", "a leader trusts the wall clock of the node that freed a chunk", Integration("chunks", "a_clock_that_jumps_takes_nothing_from_a_reader")),
+    bug("short-list-not-kept", "a claim does not list missing copies", Unit("state::tests::members::a_claim_needs_a_majority_and_the_rest_goes_on_the_short_list")),
     // Membership changes
-    bug("acknowledged-as-earlier-member", "copies count that a node acknowledged before it left the group and came back", By("chunks: a copy is missing and not listed", MEMBERSHIP)),
-    bug("admit-without-confirmation", "a learner counts as a member before it has everything", By("chunks: a copy is missing and not listed", MEMBERSHIP)),
-    bug("change-over-in-any-term", "what a leader saw of a membership change counts in later terms", NotYet("`what_a_leader_saw_counts_in_its_term_only` tests the rule")),
-    bug("claim-counts-strangers", "a claim counts copies on nodes that are no members", NotYet("one member would have to be lost, and two copies of one claim be on other nodes")),
-    bug("data-removed-without-asking", "a node deletes its member once the directory names other nodes, without asking the group", By("the operator: groups do not settle on their nodes", MEMBERSHIP)),
-    bug("learner-counts-as-member", "a claim counts the copy of a learner", NotYet("")),
-    bug("openraft-before-the-state", "openraft changes the voters before the state has", By("the operator: groups do not settle on their nodes", MEMBERSHIP)),
-    bug("rehosted-votes-at-once", "a member that came back empty votes at once", NotYet("`members::coming_back` tests the rule")),
+    bug("acknowledged-as-earlier-member", "copies count that a node acknowledged before it left the group and came back", Unit("state::tests::members::what_a_node_acknowledged_before_it_left_does_not_count_when_it_is_back")),
+    bug("admit-without-confirmation", "a learner counts as a member before it has everything", Unit("state::tests::members::a_replacement_counts_only_after_it_has_everything")),
+    bug("change-over-in-any-term", "what a leader saw of a membership change counts in later terms", Unit("state::tests::members::what_a_leader_saw_counts_in_its_term_only")),
+    bug("claim-counts-strangers", "a claim counts copies on nodes that are no members", Unit("state::tests::members::a_claim_needs_a_majority_and_the_rest_goes_on_the_short_list")),
+    bug("data-removed-without-asking", "a node deletes its member once the directory names other nodes, without asking the group", Integration("members", "leaving::drained_node_keeps_its_copy_while_the_group_counts_on_it")),
+    bug("learner-counts-as-member", "a claim counts the copy of a learner", Unit("state::tests::members::a_replacement_counts_only_after_it_has_everything")),
+    bug("openraft-before-the-state", "openraft changes the voters before the state has", Unit("leader::membership::tests::a_change_that_is_not_wanted_any_more_is_undone")),
+    bug("rehosted-votes-at-once", "a member that came back empty votes at once", Integration("members", "coming_back::a_member_that_comes_back_empty_does_not_elect_an_old_candidate")),
     // Disks and damage
-    bug("brought-back-to-any-checkpoint", "a repaired member gets a state that may be older than what it had acknowledged", By("the audit: damage is not repaired", DISKS)),
-    bug("brought-back-with-the-old-vote", "a repaired member keeps the vote that it remembers", NotYet("another member would have to be lost while this one lags")),
-    bug("damaged-voter-votes", "a member that lost its newest entries votes before it is repaired", NotYet("another member would have to be lost while this one lags")),
-    bug("enospc-is-success", "a write to a full disk counts as done", NotYet("")),
-    bug("failed-fsync-is-tried-again", "a failed fsync is repeated, and then believed", NotYet("")),
-    bug("misdirected-read-not-noticed", "checksums do not cover the position of a record", By("a read: wrong bytes", "--faults misdirected --clients objects")),
-    bug("records-behind-a-torn-one-believed", "recovery keeps records behind a torn one", By("the node itself: an entry cannot be read", "")),
-    bug("recovered-tail-not-fsynced", "recovery uses the end of the log without another fsync", By("`status`: damage in the log", "--faults kill-then-power --clients objects")),
-    bug("repair-writes-back-the-bad-copy", "a repair writes this node's own damaged bytes", NotYet("")),
-    bug("repaired-bytes-not-verified", "a member sends bytes for a repair without verifying them", By("a read: wrong bytes", DISKS)),
-    bug("scrubber-believes-without-looking", "the scrubber counts items that it did not read", By("the audit: damage is not repaired", DISKS)),
-    bug("segment-unlinked-too-early", "a log segment is deleted before a checkpoint of the table of places", NotYet("")),
-    bug("truncation-not-recorded", "a truncation is not written to the log", NotYet("it does no harm as far as known: the next entries replace the dropped ones in replay, too")),
+    bug("brought-back-to-any-checkpoint", "a repaired member gets a state that may be older than what it had acknowledged", Integration("scrub", "a_member_with_a_damaged_log_is_repaired_and_votes_again")),
+    bug("brought-back-with-the-old-vote", "a repaired member keeps the vote that it remembers", Integration("scrub", "member_that_lost_its_vote_continues_in_an_unused_term")),
+    bug("damaged-voter-votes", "a member that lost its newest entries votes before it is repaired", Integration("damage", "an_old_vote_costs_nothing_and_without_the_newest_a_group_is_read_only")),
+    bug("enospc-is-success", "a write to a full disk counts as done", Unit("engine::conformance::behaviour::on_native::failed_checkpoint_loses_nothing")),
+    bug("failed-fsync-is-tried-again", "a failed fsync is repeated, and then believed", Unit("log::tests::writing::a_failed_write_or_fsync_acknowledges_nothing_ever_again")),
+    bug("misdirected-read-not-noticed", "checksums do not cover the position of a record", Integration("members", "copies::misdirected_read_does_not_return_another_chunk")),
+    bug("records-behind-a-torn-one-believed", "recovery keeps records behind a torn one", Unit("log::tests::crashes::a_torn_tail_that_reaches_over_a_roll_leaves_a_prefix")),
+    bug("recovered-tail-not-fsynced", "recovery uses the end of the log without another fsync", Unit("log::tests::crashes::a_power_cut_at_any_moment_of_recovery_loses_nothing")),
+    bug("repair-writes-back-the-bad-copy", "a repair writes this node's own damaged bytes", Integration("members", "copies::repaired_copy_has_the_original_bytes")),
+    bug("repaired-bytes-not-verified", "a member sends bytes for a repair without verifying them", Integration("members", "copies::object_that_is_damaged_on_every_member_is_not_served")),
+    bug("scrubber-believes-without-looking", "the scrubber counts items that it did not read", Integration("scrub", "a_single_node_reports_damage_and_never_serves_it")),
+    bug("segment-unlinked-too-early", "a log segment is deleted before a checkpoint of the table of places", Unit("node::unlink_tests::segment_is_deleted_only_after_no_durable_location_refers_to_it")),
+    bug("truncation-not-recorded", "a truncation is not written to the log", Unit("log::tests::damaging::a_damaged_entry_is_gone_once_it_is_purged_or_truncated")),
 ];
 
 impl fmt::Display for PlantedBug {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.name)?;
         writeln!(f, "    {}", self.effect)?;
-        match &self.caught {
-            By(check, "") => write!(f, "    caught by {check}"),
-            By(check, flags) => write!(f, "    caught by {check}, with {flags}"),
-            NotYet("") => write!(f, "    not caught yet"),
-            NotYet(why) => write!(f, "    not caught yet: {why}"),
+        write!(f, "    caught by {}", self.caught_by)
+    }
+}
+
+impl fmt::Display for CaughtBy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Unit(test) => write!(f, "-p minikv-core --lib {test}"),
+            Integration(binary, test) => write!(f, "-p minikv-tests --test {binary} {test}"),
+            Simulation(flags) => write!(f, "simulate --mix fixed {flags}"),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The table of planted bugs (`minikv_tests::planted`) has exactly those that the core has.
+//! The table of planted bugs (`minikv_tests::planted`) has exactly those that the core has, and names tests that exist.
+//! `planted-bugs` checks that these tests catch them.
 
 #![allow(clippy::unwrap_used)]
 
@@ -6,28 +7,47 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use minikv_tests::planted;
+use minikv_tests::planted::{self, CaughtBy};
 
-/// Adds the names in `planted!("...")` of all files below this directory.
-fn collect(dir: &Path, names: &mut BTreeSet<String>) {
-    for entry in fs::read_dir(dir).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            collect(&path, names);
-        } else if path.extension().is_some_and(|end| end == "rs") {
-            let text = fs::read_to_string(&path).unwrap();
-            let sites = text.split("planted!(").skip(1);
-            let name = |site: &str| {
-                Some(
-                    site.trim_start()
-                        .strip_prefix('"')?
-                        .split('"')
-                        .next()?
-                        .to_owned(),
-                )
-            };
-            names.extend(sites.filter_map(name));
-        }
+/// The text of all Rust files at or below this path.
+fn sources(path: &Path) -> String {
+    if path.is_dir() {
+        let entries = fs::read_dir(path).unwrap();
+        entries
+            .map(|entry| sources(&entry.unwrap().path()))
+            .collect()
+    } else if path.extension().is_some_and(|end| end == "rs") {
+        fs::read_to_string(path).unwrap()
+    } else {
+        String::new()
+    }
+}
+
+/// The names in `planted!("...")`.
+fn planted_in(text: &str) -> impl Iterator<Item = String> {
+    text.split("planted!(").skip(1).filter_map(|site| {
+        let (name, _) = site.trim_start().strip_prefix('"')?.split_once('"')?;
+        Some(name.to_owned())
+    })
+}
+
+/// So that renaming a test fails here, and not hours later in `.ci/run --full`.
+#[test]
+fn every_test_that_the_table_names_exists() {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let unit = sources(&package.join("../core/src"));
+    let integration = sources(&package.join("tests"));
+    for bug in planted::ALL {
+        let (text, test) = match bug.caught_by {
+            CaughtBy::Unit(test) => (&unit, test),
+            CaughtBy::Integration(_, test) => (&integration, test),
+            CaughtBy::Simulation(_) => continue,
+        };
+        let name = test.rsplit("::").next().unwrap();
+        let is_defined = ['(', '<']
+            .iter()
+            .any(|next| text.contains(&format!("fn {name}{next}")));
+        assert!(is_defined, "{}: no test {test}", bug.name);
     }
 }
 
@@ -39,7 +59,7 @@ fn the_table_has_exactly_the_bugs_that_the_core_has() {
         let path = entry.unwrap().path();
         // Not core/src/planted.rs, which has examples.
         if path.is_dir() {
-            collect(&path, &mut in_core);
+            in_core.extend(planted_in(&sources(&path)));
         }
     }
     let in_table: BTreeSet<String> = planted::ALL.iter().map(|bug| bug.name.to_owned()).collect();

@@ -2,8 +2,10 @@
 
 use std::process::Command;
 
+/// The tests below pin their seeds, which were chosen with the fixed mix.
 fn simulate(arguments: &[&str]) -> String {
     let ran = Command::new(env!("CARGO_BIN_EXE_simulate"))
+        .args(["--mix", "fixed"])
         .args(arguments)
         .output();
     let ran = match ran {

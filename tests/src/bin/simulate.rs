@@ -1,4 +1,5 @@
-//! Simulates clusters, one seed after the other; `simulate --help` has the flags. Exit code 1 when a seed failed.
+//! Simulates clusters, one seed after the other; `simulate --help` has the flags. Exit code 1 when a seed failed, or when a long
+//! run never reached one of the rare states.
 //!
 //! Always true: each seed runs in a process of its own (this program with `--one`), so that no seed depends on those before it.
 
@@ -7,11 +8,12 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use minikv_tests::cluster::client_kinds::ClientKinds;
 use minikv_tests::cluster::faults::Faults;
 use minikv_tests::cluster::logs::Logs;
-use minikv_tests::cluster::{Plan, simulate};
+use minikv_tests::cluster::rare_states::Coverage;
+use minikv_tests::cluster::{Plan, simulate, swarm};
 use minikv_tests::planted;
 use parking_lot::Mutex;
 
@@ -22,7 +24,15 @@ const EXAMPLES: &str = "Examples:
   simulate --seeds 100 --jobs 2 --twice-every 50
   simulate --from 1001 --minutes 90 --jobs 2
   simulate --from 252 --seeds 1 --trace --log minikv_core=debug
-  simulate --faults membership,kill,power --clients objects --nodes 5";
+  simulate --mix fixed --faults membership,kill,power --clients objects --nodes 5";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Mix {
+    /// Each seed draws some of the faults and clients, the weights of the faults, and the internal limits
+    Swarm,
+    /// Every seed has all of the faults, with equal weights, all of the clients, and the same limits
+    Fixed,
+}
 
 /// Simulates clusters under faults, one seed after the other, each in a process of its own.
 #[derive(Clone, Debug, clap::Parser)]
@@ -37,9 +47,12 @@ struct Arguments {
     /// As many seeds as there is time for
     #[arg(long, value_name = "N", conflicts_with = "seeds")]
     minutes: Option<u64>,
-    /// Nodes that found the cluster
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=7))]
-    nodes: u64,
+    /// How the seeds differ
+    #[arg(long, value_enum, default_value_t = Mix::Swarm)]
+    mix: Mix,
+    /// Number of nodes [default: 3, 5 or 7 by the seed; 3 with --mix fixed]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=7))]
+    nodes: Option<u64>,
     /// Faults: all, disks, none, or names with commas between them (a wrong name prints all there are)
     #[arg(long, value_name = "NAMES", default_value = "all", value_parser = known::<Faults>)]
     faults: String,
@@ -58,7 +71,7 @@ struct Arguments {
     /// Switch a planted bug on (in a build with --features planted)
     #[arg(long, value_name = "BUG")]
     plant: Option<String>,
-    /// List the planted bugs, with the check that catches each
+    /// List the planted bugs, with the test that catches each
     #[arg(long)]
     planted: bool,
     /// Seeds at a time
@@ -79,6 +92,53 @@ struct Arguments {
 }
 
 impl Arguments {
+    /// The plan of the first seed.
+    fn plan(&self) -> Plan {
+        let full = Plan {
+            // Both were checked when they were parsed.
+            faults: self.faults.parse().unwrap_or(Faults::none()),
+            clients: self.clients.parse().unwrap_or(ClientKinds::all()),
+            storm: Duration::from_secs(self.storm),
+            steps: self.twice,
+            ..Plan::default()
+        };
+        let (plan, nodes) = match self.mix {
+            Mix::Swarm => (swarm::draw(self.from, &full), swarm::nodes(self.from)),
+            Mix::Fixed => (full.clone(), full.nodes),
+        };
+        Plan {
+            nodes: self.nodes.unwrap_or(nodes),
+            ..plan
+        }
+    }
+
+    /// The flags that decide, together with a seed, what happens.
+    fn plan_flags(&self) -> String {
+        let mix = match self.mix {
+            Mix::Swarm => "swarm",
+            Mix::Fixed => "fixed",
+        };
+        let nodes = self.nodes.map(|nodes| format!(" --nodes {nodes}"));
+        let plant = self.plant.as_ref().map(|bug| format!(" --plant {bug}"));
+        format!(
+            "--mix {mix}{} --faults {} --clients {} --storm {}{}",
+            nodes.unwrap_or_default(),
+            self.faults,
+            self.clients,
+            self.storm,
+            plant.unwrap_or_default()
+        )
+    }
+
+    /// Whether a long run with these flags is expected to reach every rare state.
+    fn can_reach_every_state(&self) -> bool {
+        self.mix == Mix::Swarm
+            && self.nodes.is_none()
+            && self.faults.parse() == Ok(Faults::all())
+            && self.clients.parse() == Ok(ClientKinds::all())
+            && Duration::from_secs(self.storm) >= Plan::default().storm
+    }
+
     /// 0: no seed runs twice.
     fn twice_every(&self) -> u64 {
         match self.twice {
@@ -113,14 +173,7 @@ fn one(arguments: &Arguments) -> ExitCode {
         eprintln!("{what}");
         return ExitCode::from(2);
     }
-    let plan = Plan {
-        nodes: arguments.nodes,
-        // Both were checked when they were parsed.
-        faults: arguments.faults.parse().unwrap_or(Faults::none()),
-        storm: Duration::from_secs(arguments.storm),
-        clients: arguments.clients.parse().unwrap_or(ClientKinds::all()),
-        steps: arguments.twice,
-    };
+    let plan = arguments.plan();
     let logs = match arguments.log.as_deref().map(Logs::collect).transpose() {
         Ok(logs) => logs.unwrap_or_default(),
         Err(what) => {
@@ -131,6 +184,7 @@ fn one(arguments: &Arguments) -> ExitCode {
     let outcome = simulate(arguments.from, &plan);
     let failed = !outcome.broken.is_empty();
     if failed || arguments.trace {
+        println!("plan: {}", swarm::describe(&plan));
         let lines = logs.merged(&outcome.trace);
         lines.iter().for_each(|line| println!("{line}"));
     }
@@ -138,6 +192,9 @@ fn one(arguments: &Arguments) -> ExitCode {
         .broken
         .iter()
         .for_each(|what| println!("BROKEN {what}"));
+    for state in &outcome.reached {
+        println!("REACHED {}", state.name());
+    }
     println!(
         "FIGURES {} {} {} {} {} {} {} {} {} {} {} {:016x}",
         outcome.simulated.as_millis(),
@@ -169,6 +226,8 @@ fn hash(lines: &[String]) -> u64 {
 /// What the process of a seed printed.
 struct Ran {
     figures: Vec<String>,
+    /// Names of rare states.
+    reached: Vec<String>,
     /// Empty if the seed did not fail.
     failure: String,
 }
@@ -178,10 +237,7 @@ fn run(arguments: &Arguments, seed: u64, compared: bool) -> Result<Ran, String> 
     let mut command = Command::new(program);
     command
         .args(["--one", "--from", &seed.to_string()])
-        .args(["--nodes", &arguments.nodes.to_string()])
-        .args(["--faults", &arguments.faults])
-        .args(["--clients", &arguments.clients])
-        .args(["--storm", &arguments.storm.to_string()])
+        .args(arguments.plan_flags().split(' '))
         .stdin(Stdio::null());
     if compared {
         command.arg("--twice");
@@ -191,9 +247,6 @@ fn run(arguments: &Arguments, seed: u64, compared: bool) -> Result<Ran, String> 
     }
     if let Some(filter) = &arguments.log {
         command.args(["--log", filter]);
-    }
-    if let Some(bug) = &arguments.plant {
-        command.args(["--plant", bug]);
     }
     let output = command.output().map_err(|error| error.to_string())?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -210,7 +263,14 @@ fn run(arguments: &Arguments, seed: u64, compared: bool) -> Result<Ran, String> 
     if output.status.success() && arguments.trace {
         print!("{said}");
     }
-    Ok(Ran { figures, failure })
+    let reached = said
+        .lines()
+        .filter_map(|line| line.strip_prefix("REACHED "));
+    Ok(Ran {
+        figures,
+        reached: reached.map(str::to_owned).collect(),
+        failure,
+    })
 }
 
 #[derive(Default)]
@@ -231,6 +291,7 @@ struct Total {
     repaired: u64,
     removed: u64,
     different: Vec<u64>,
+    coverage: Coverage,
 }
 
 fn all(arguments: &Arguments) -> ExitCode {
@@ -265,6 +326,7 @@ fn all(arguments: &Arguments) -> ExitCode {
             let again = compared.then(|| run(arguments, seed, true));
             let mut total = total.lock();
             total.seeds += 1;
+            total.coverage.add(&ran.reached);
             let figure = |at: usize| {
                 ran.figures
                     .get(at)
@@ -307,28 +369,27 @@ fn all(arguments: &Arguments) -> ExitCode {
     };
     std::thread::scope(|scope| (0..arguments.jobs).for_each(|_| _ = scope.spawn(worker)));
     let total = total.into_inner();
+    println!("{}", total.coverage);
     println!("{}", line(&total, began.elapsed()));
     if !total.failed.is_empty() {
         println!("failed: {:?}", total.failed);
     }
-    match total.failed.is_empty() && total.different.is_empty() && total.seeds > 0 {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    let missed = total.coverage.missed(total.seeds);
+    let is_covered = missed.is_empty() || !arguments.can_reach_every_state();
+    if !is_covered {
+        println!("FAILED: no seed reached {}", missed.join(", "));
+    }
+    if total.failed.is_empty() && total.different.is_empty() && total.seeds > 0 && is_covered {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }
 
 fn replay(arguments: &Arguments, seed: u64) -> String {
-    let plant = arguments
-        .plant
-        .as_ref()
-        .map(|bug| format!(" --plant {bug}"));
     format!(
-        "cargo run --release -p minikv-tests --bin simulate -- --seeds 1 --from {seed} --nodes {} --faults {} --clients {} --storm {}{}",
-        arguments.nodes,
-        arguments.faults,
-        arguments.clients,
-        arguments.storm,
-        plant.unwrap_or_default()
+        "cargo run --release -p minikv-tests --bin simulate -- --seeds 1 --from {seed} {}",
+        arguments.plan_flags()
     )
 }
 

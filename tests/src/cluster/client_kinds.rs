@@ -23,7 +23,7 @@ pub enum ClientKind {
     Downloads,
 }
 
-const ALL: [(&str, ClientKind); 8] = [
+pub(super) const ALL: [(&str, ClientKind); 8] = [
     ("objects", ClientKind::Objects),
     ("versions", ClientKind::Versions),
     ("buckets", ClientKind::Buckets),
@@ -36,7 +36,7 @@ const ALL: [(&str, ClientKind); 8] = [
 
 /// The kinds that take part.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ClientKinds(BTreeSet<ClientKind>);
+pub struct ClientKinds(pub(super) BTreeSet<ClientKind>);
 
 impl ClientKinds {
     pub fn all() -> ClientKinds {

@@ -1,6 +1,7 @@
 //! The faults that a simulation can have (`simulate --faults`).
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::fmt;
 use std::str::FromStr;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -132,25 +133,38 @@ const DISKS: [Fault; 5] = [
     Fault::Misdirected,
 ];
 
-/// The faults that may happen.
+/// The faults that may happen, each with its weight: a fault of weight 2 happens twice as often as one of weight 1.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Faults(pub(super) BTreeSet<Fault>);
+pub struct Faults(pub(super) BTreeMap<Fault, u32>);
 
 impl Faults {
     pub fn all() -> Faults {
-        Faults(ALL.iter().map(|(_, fault)| *fault).collect())
+        Faults(ALL.iter().map(|(_, fault)| (*fault, 1)).collect())
     }
 
     pub fn none() -> Faults {
-        Faults(BTreeSet::new())
+        Faults(BTreeMap::new())
     }
 
     pub fn has(&self, fault: Fault) -> bool {
-        self.0.contains(&fault)
+        self.0.contains_key(&fault)
+    }
+
+    /// 0: the fault does not happen.
+    pub fn weight(&self, fault: Fault) -> u32 {
+        self.0.get(&fault).copied().unwrap_or(0)
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+}
+
+impl fmt::Display for Faults {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let present = ALL.iter().filter(|(_, fault)| self.has(*fault));
+        let weighted = present.map(|(name, fault)| format!("{name} x{}", self.weight(*fault)));
+        write!(f, "[{}]", weighted.collect::<Vec<_>>().join(", "))
     }
 }
 
@@ -163,7 +177,7 @@ impl FromStr for Faults {
         for name in names.split(',').filter(|name| *name != "none") {
             match name {
                 "all" => faults.0.extend(Faults::all().0),
-                "disks" => faults.0.extend(DISKS),
+                "disks" => faults.0.extend(DISKS.map(|fault| (fault, 1))),
                 name => {
                     let known = ALL.iter().find(|(known, _)| *known == name);
                     let (_, fault) = known.ok_or_else(|| {
@@ -171,7 +185,7 @@ impl FromStr for Faults {
                         let names = names.join(", ");
                         format!("{name} is no fault; there are all, disks, none, {names}")
                     })?;
-                    faults.0.insert(*fault);
+                    faults.0.insert(*fault, 1);
                 }
             }
         }

@@ -4,7 +4,7 @@
 //!   nodes start, found ── clients work ─────────────────────── stop │ audit: every key, every replica, every count
 //!                         storm: faults ── faults end ── within 10 s every node serves
 //! ```
-//! Always true: the seed (with the number of nodes, the faults and the clients) decides everything, so that
+//! Always true: the seed (with the plan) decides everything, so that
 //! `simulate --from SEED --seeds 1` repeats a failure.
 //!
 //! ```text
@@ -15,6 +15,7 @@
 //!   audit                                             what is read and compared at the end
 //!   faults, storm, disks                              the faults, and when they come
 //!   triggered_faults, request_steps, raft_events      faults that wait for a message on the wire
+//!   swarm, maintenance, rare_states                   what each seed draws, forced checkpoints and compactions, what was reached
 //!   three_nodes                                       a small cluster for tests in which one thing happens
 //! ```
 //! Elsewhere: what must hold (`invariants`).
@@ -32,19 +33,22 @@ pub mod limits;
 pub mod listings;
 pub mod locks;
 pub mod logs;
+mod maintenance;
 pub mod nodes;
 pub mod objects;
 pub mod operator;
 pub mod raft_events;
+pub mod rare_states;
 pub mod request_steps;
 pub mod storm;
+pub mod swarm;
 pub mod three_nodes;
 pub mod trace;
 pub mod triggered_faults;
 pub mod versions;
 pub mod watchers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -54,7 +58,7 @@ use futures::FutureExt;
 use minikv_core::env::sim::{NetworkConditions, Sim, SimNet};
 use minikv_core::env::{clock, task};
 use minikv_core::kv::{Bucket, CreateBucket, CreateBucketError, Versioning};
-use minikv_core::node::Node;
+use minikv_core::node::{Limits as NodeLimits, Node};
 use parking_lot::Mutex;
 
 use self::abandoned_uploads::AbandonedUploads;
@@ -65,9 +69,11 @@ use self::downloads::Downloads;
 use self::faults::{Fault, Faults};
 use self::limits::Limits;
 use self::locks::Locks;
+use self::maintenance::Maintenance;
 use self::nodes::Nodes;
 use self::operator::Operator;
 use self::raft_events::RaftEvents;
+use self::rare_states::RareState;
 use self::request_steps::RequestSteps;
 use self::storm::Storm;
 use self::trace::{Trace, now, seconds};
@@ -93,6 +99,9 @@ pub struct Plan {
     /// How long faults come.
     pub storm: Duration,
     pub clients: ClientKinds,
+    pub limits: NodeLimits,
+    /// The average time between two forced checkpoints or compactions during the storm. `None`: none is forced.
+    pub maintenance_every: Option<Duration>,
     /// Record every step of the scheduler, to compare runs.
     pub steps: bool,
 }
@@ -113,6 +122,8 @@ impl Default for Plan {
             faults: Faults::all(),
             storm: Duration::from_secs(20),
             clients: ClientKinds::all(),
+            limits: nodes::fixed_limits(),
+            maintenance_every: None,
             steps: false,
         }
     }
@@ -144,6 +155,7 @@ pub struct Outcome {
     pub scrubbed: (u64, u64),
     /// Nodes that were removed from the cluster.
     pub removed: usize,
+    pub reached: BTreeSet<RareState>,
 }
 
 /// Few clients and many keys, or so many clients and so few keys that reads of a group overlap on every node.
@@ -193,7 +205,13 @@ async fn simulation(seed: u64, plan: Plan) -> Outcome {
         watchers.2.watch(flight);
         watchers.3.watch(flight)
     });
-    let nodes = Nodes::new(seed, plan.founders(seed), net.clone(), trace.clone());
+    let nodes = Nodes::with_limits(
+        seed,
+        plan.founders(seed),
+        net.clone(),
+        trace.clone(),
+        plan.limits.clone(),
+    );
     let copies = Arc::new(Mutex::new(Copies::default()));
     let (count, keys) = CLIENTS_AND_KEYS[(seed % 3) as usize];
     let clients = Clients::new(nodes.clone(), trace.clone(), keys);
@@ -227,6 +245,7 @@ async fn simulation(seed: u64, plan: Plan) -> Outcome {
         nodes.clone(),
         copies.clone(),
         installs.clone(),
+        trace.clone(),
     ));
     task::spawn(crash_failed_nodes(nodes.clone(), faults_ended.clone()));
     let gaps = Arc::new(Mutex::new(Vec::new()));
@@ -287,6 +306,17 @@ async fn simulation(seed: u64, plan: Plan) -> Outcome {
     outcome.compared = copies.lock().looked();
     outcome.messages = net.sent();
     outcome.installs = installs.lock().values().sum();
+    outcome.reached = trace.reached();
+    let counted = [
+        (RareState::UnknownOutcome, outcome.calls.1 > 0),
+        (RareState::SnapshotInstalled, outcome.installs > 0),
+        (RareState::LostDiskRefused, outcome.refused > 0),
+        (RareState::NodeRemoved, outcome.removed > 0),
+        (RareState::DamageFound, outcome.scrubbed.0 > 0),
+        (RareState::DamageRepaired, outcome.scrubbed.1 > 0),
+    ];
+    let reached = counted.into_iter().filter(|(_, reached)| *reached);
+    outcome.reached.extend(reached.map(|(state, _)| state));
     outcome
 }
 
@@ -295,11 +325,18 @@ async fn compare_replicas(
     nodes: Nodes,
     copies: Arc<Mutex<Copies>>,
     installs: Arc<Mutex<BTreeMap<(u64, u64), u64>>>,
+    trace: Trace,
 ) {
     loop {
         clock::sleep(WATCH_INTERVAL).await;
         installs.lock().extend(nodes.installs());
+        let mut led = BTreeSet::new();
         for (node, of_node) in nodes.replicas() {
+            for replica in of_node.iter().filter(|replica| replica.leads) {
+                if !led.insert(replica.group) {
+                    trace.reach(RareState::TwoLeaders);
+                }
+            }
             copies.lock().look(node, &of_node);
         }
     }
@@ -411,7 +448,21 @@ impl Simulation {
             let work = operator.clone().work(changes.fork());
             task::spawn(work)
         });
+        let forcing = self.plan.maintenance_every.map(|every| {
+            let maintenance = Maintenance {
+                nodes: self.nodes.clone(),
+                trace: self.trace.clone(),
+                request_steps: self.request_steps.clone(),
+                faults: self.plan.faults.clone(),
+                quiet: storm.quiet.clone(),
+                rng: Rng::named(self.seed, "maintenance"),
+            };
+            task::spawn(maintenance.run(every))
+        });
         storm.run(self.plan.storm).await;
+        if let Some(forcing) = forcing {
+            forcing.abort();
+        }
         if let Some(working) = working_operator {
             working.abort();
         }
@@ -465,6 +516,9 @@ impl Simulation {
             let counts = node.scrub_counts();
             self.outcome.scrubbed.0 += counts.found;
             self.outcome.scrubbed.1 += counts.repaired;
+            if node.metrics().compaction_moved > 0 {
+                self.trace.reach(RareState::DataMoved);
+            }
         }
         if self.plan.faults.is_empty() {
             let broken = elections::check(&terms, &self.agreement.terms());

@@ -17,6 +17,7 @@ use minikv_core::node::{
 };
 use parking_lot::Mutex;
 
+use super::rare_states::RareState;
 use super::trace::Trace;
 use crate::rng::Rng;
 use crate::world::small_options;
@@ -52,6 +53,7 @@ struct Shared {
     seed: u64,
     /// The first nodes, which founded the cluster. The others joined it.
     founders: u64,
+    limits: Limits,
     members: Mutex<Vec<Member>>,
     net: SimNet,
     trace: Trace,
@@ -102,8 +104,7 @@ fn empty_disk(seed: u64) -> SimDisk {
     disk
 }
 
-fn options(this: u64, founders: u64) -> NodeOptions {
-    let small = small_options();
+fn options(this: u64, founders: u64, limits: Limits) -> NodeOptions {
     NodeOptions {
         data_groups: DATA_GROUPS,
         cluster: Some(match this <= founders {
@@ -118,36 +119,46 @@ fn options(this: u64, founders: u64) -> NodeOptions {
                 seeds: (1..=founders).collect(),
             }),
         }),
-        limits: Limits {
-            // So that a node restarts from a checkpoint and the end of its log, not always from the whole log.
-            checkpoint_entries: 12,
-            // So that a node that was away for a while needs a snapshot.
-            keep_log_bytes: 4 << 10,
-            sweep_every: Duration::from_secs(5),
-            // Objects of some hundred KiB have many chunks, and most are written in chunks.
-            inline_bytes: 8 << 10,
-            chunk_bytes: 16 << 10,
-            // Longer than any client waits, so that a GET can finish.
-            release_after: Duration::from_secs(15),
-            abandon_after: Duration::from_secs(10),
-            // The record of a transaction whose gateway crashed is kept until its session has ended.
-            session_idle: Duration::from_secs(15),
-            // So that damage is found before the audit.
-            scrub_every: Duration::from_secs(10),
-            ..small.limits.clone()
-        },
-        ..small
+        limits,
+        ..small_options()
+    }
+}
+
+/// The limits of the fixed mix, and of tests in which one thing happens.
+pub fn fixed_limits() -> Limits {
+    Limits {
+        // So that a node restarts from a checkpoint and the end of its log, not always from the whole log.
+        checkpoint_entries: 12,
+        // So that a node that was away for a while needs a snapshot.
+        keep_log_bytes: 4 << 10,
+        sweep_every: Duration::from_secs(5),
+        // Objects of some hundred KiB have many chunks, and most are written in chunks.
+        inline_bytes: 8 << 10,
+        chunk_bytes: 16 << 10,
+        // Longer than any client waits, so that a GET can finish.
+        release_after: Duration::from_secs(15),
+        abandon_after: Duration::from_secs(10),
+        // The record of a transaction whose gateway crashed is kept until its session has ended.
+        session_idle: Duration::from_secs(15),
+        // So that damage is found before the audit.
+        scrub_every: Duration::from_secs(10),
+        ..small_options().limits
     }
 }
 
 impl Nodes {
     /// Nodes with empty disks. None is started.
     pub fn new(seed: u64, count: u64, net: SimNet, trace: Trace) -> Nodes {
+        Nodes::with_limits(seed, count, net, trace, fixed_limits())
+    }
+
+    pub fn with_limits(seed: u64, count: u64, net: SimNet, trace: Trace, limits: Limits) -> Nodes {
         let member = |node| new_member(seed, node);
         Nodes {
             shared: Arc::new(Shared {
                 seed,
                 founders: count,
+                limits,
                 members: Mutex::new((1..=count).map(member).collect()),
                 net,
                 trace,
@@ -232,7 +243,7 @@ impl Nodes {
             };
             let options = NodeOptions {
                 newest_version: member.newest_version,
-                ..options(node, founders)
+                ..options(node, founders, self.shared.limits.clone())
             };
             Some((member.scope.clone(), env, member.run, options))
         });
@@ -258,6 +269,7 @@ impl Nodes {
                         return;
                     }
                     nodes.shared.trace.say(what);
+                    nodes.shared.trace.reach(RareState::StartFailed);
                     clock::sleep(RESTART_DELAY).await;
                     nodes.with(node, |member| member.alive &= member.run != run);
                     nodes.start(node);
@@ -284,6 +296,9 @@ impl Nodes {
             member.node.take()
         });
         drop(dead);
+        if (1..=self.count()).all(|node| !self.is_alive(node)) {
+            self.shared.trace.reach(RareState::AllNodesDown);
+        }
         let how = match keeps {
             None => "is killed".to_owned(),
             Some(choice) => {
@@ -464,6 +479,7 @@ impl Nodes {
                 .and_then(|running| running.failed().now_or_never());
             let Some(error) = failure else { continue };
             let what = format!("node {node} ends: {error}");
+            self.shared.trace.reach(RareState::LogFailed);
             match self.with(node, |member| member.disk_fails) {
                 true => self.shared.trace.say(what),
                 false => self.shared.failed.lock().push(what),

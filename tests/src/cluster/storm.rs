@@ -13,6 +13,7 @@ use super::disks;
 use super::faults::{ALL, Fault, Faults, TRIGGERED};
 use super::nodes::{Nodes, crash_choice, usual_latency};
 use super::raft_events::{RaftEvent, RaftEvents};
+use super::rare_states::RareState;
 use super::request_steps::{Hold, Progress, RequestSteps, Step};
 use super::trace::{Trace, now};
 use super::triggered_faults::{Quiet, TriggeredFault};
@@ -43,7 +44,7 @@ impl Storm {
     /// Brings faults for this long. Some of them last beyond it: see `end`.
     pub async fn run(&mut self, how_long: Duration) {
         // Membership changes are the operator's.
-        let all = self.faults.0.iter();
+        let all = self.faults.0.keys();
         if all.filter(|kind| **kind != Fault::Membership).count() == 0 {
             clock::sleep(how_long).await;
             return;
@@ -76,16 +77,18 @@ impl Storm {
         }
     }
 
-    /// Brings the fault whose turn it is. Each fault draws a number, and the highest one wins: so a new fault takes some turns from
-    /// others and changes nothing else in a seed.
+    /// Brings the fault whose turn it is. Each fault draws as many numbers as its weight, and the highest one wins: so a new fault
+    /// takes some turns from others and changes nothing else in a seed.
     async fn next_fault(&mut self, turn: u32, triggered: bool) {
         let takes_part = ALL.iter().filter(|(_, fault)| {
             let is_mine = *fault != Fault::Membership && self.faults.has(*fault);
             is_mine && TRIGGERED.contains(fault) == triggered
         });
-        let draw =
-            |name: &str| Rng::named(self.seed, &format!("storm, turn {turn}: {name}")).next_u64();
-        if let Some((name, fault)) = takes_part.max_by_key(|(name, _)| draw(name)) {
+        let draw = |name: &str, fault: Fault| {
+            let mut rng = Rng::named(self.seed, &format!("storm, turn {turn}: {name}"));
+            (0..self.faults.weight(fault)).map(|_| rng.next_u64()).max()
+        };
+        if let Some((name, fault)) = takes_part.max_by_key(|(name, fault)| draw(name, *fault)) {
             self.rng = Rng::named(self.seed, &format!("storm, turn {turn}: how {name}"));
             self.bring(*fault).await;
         }
@@ -381,6 +384,11 @@ impl Storm {
             false => Choice::Random(self.rng.next_u64()),
         };
         self.nodes.crash(sent.from, Some(&keeps));
+        match event {
+            RaftEvent::Vote => self.trace.reach(RareState::CrashAfterVote),
+            RaftEvent::Truncation => self.trace.reach(RareState::CrashAfterTruncation),
+            RaftEvent::Append => {}
+        }
         // The node that got the answer counts on it. It is cut off until the others have gone on without it.
         if self.rng.percent(50) {
             for other in 1..=self.nodes.count() {

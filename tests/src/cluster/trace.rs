@@ -1,13 +1,17 @@
-//! What happened in a simulation, line by line.
+//! What happened in a simulation, line by line, and the rare states that it reached.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use minikv_core::env::clock;
 use parking_lot::Mutex;
 
+use super::rare_states::RareState;
+
 #[derive(Clone, Default)]
 pub struct Trace {
     lines: Arc<Mutex<Vec<String>>>,
+    reached: Arc<Mutex<BTreeSet<RareState>>>,
 }
 
 /// Simulated time in nanoseconds.
@@ -29,6 +33,14 @@ impl Trace {
     pub fn say(&self, what: impl AsRef<str>) {
         let line = format!("[{:>11}] {}", seconds(now()), what.as_ref());
         self.lines.lock().push(line);
+    }
+
+    pub fn reach(&self, state: RareState) {
+        self.reached.lock().insert(state);
+    }
+
+    pub fn reached(&self) -> BTreeSet<RareState> {
+        self.reached.lock().clone()
     }
 
     pub fn lines(&self) -> Vec<String> {

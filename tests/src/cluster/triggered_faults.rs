@@ -15,6 +15,7 @@ use minikv_core::env::sim::{Choice, Latency, SimNet};
 
 use super::faults::Fault;
 use super::nodes::{Nodes, crash_choice, usual_latency};
+use super::rare_states::RareState;
 use super::request_steps::{Hold, HoldId, Progress, RequestSteps, Step, StepEvent};
 use super::trace::Trace;
 use crate::rng::Rng;
@@ -23,7 +24,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 /// So many deals are disturbed one after the other: each takes a moment only.
 const DEALS: usize = 4;
 
-const TRANSACTION_STEPS: [StepEvent; 11] = [
+pub(super) const TRANSACTION_STEPS: [StepEvent; 11] = [
     (Step::Pending, Progress::Sent),
     (Step::Prepare, Progress::Sent),
     (Step::Prepare, Progress::Stored),
@@ -37,7 +38,7 @@ const TRANSACTION_STEPS: [StepEvent; 11] = [
     (Step::Drop, Progress::Stored),
 ];
 
-const UPLOAD_STEPS: [StepEvent; 7] = [
+pub(super) const UPLOAD_STEPS: [StepEvent; 7] = [
     (Step::OpenStage, Progress::Sent),
     (Step::OpenStage, Progress::Stored),
     (Step::Frame, Progress::Sent),
@@ -56,7 +57,7 @@ impl Quiet {
         self.0.store(quiet, Ordering::Relaxed);
     }
 
-    fn is_set(&self) -> bool {
+    pub(super) fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
@@ -74,8 +75,14 @@ impl TriggeredFault {
     /// Waits for its step, and brings the fault once.
     pub async fn run(mut self, fault: Fault) {
         match fault {
-            Fault::DriverDeath => self.crash_at_step(&TRANSACTION_STEPS).await,
-            Fault::GatewayDeath => self.crash_at_step(&UPLOAD_STEPS).await,
+            Fault::DriverDeath => {
+                self.crash_at_step(&TRANSACTION_STEPS, RareState::CrashInTransaction)
+                    .await
+            }
+            Fault::GatewayDeath => {
+                self.crash_at_step(&UPLOAD_STEPS, RareState::CrashInUpload)
+                    .await
+            }
             Fault::DriverDelay => self.driver_delay().await,
             Fault::GatewayDelay => self.gateway_delay().await,
             Fault::LeaderMoves => self.leader_moves().await,
@@ -120,7 +127,7 @@ impl TriggeredFault {
     }
 
     /// The driver crashes at this step, or the leader of the group, or whoever the message was for.
-    async fn crash_at_step(&mut self, events: &[StepEvent]) {
+    async fn crash_at_step(&mut self, events: &[StepEvent], state: RareState) {
         let event = self.any(events);
         let Some(reached) = self.request_steps.next(event, STEP_TIMEOUT).await else {
             return;
@@ -136,6 +143,7 @@ impl TriggeredFault {
         if !self.crash(victim, keeps.as_ref()) {
             return;
         }
+        self.trace.reach(state);
         self.trace.say(format!(
             "{event:?} in group {}, driven by {:?}, led by {leader:?}: that was node {victim}",
             reached.group, reached.driver
