@@ -3,7 +3,8 @@
 //! ```text
 //!   node i   S3 on base + 10 i, HTTP on the next port, other nodes on the one after; data and `pid` in DIR/node-i, log in DIR/node-i.log
 //! ```
-//! Node 0 founds the cluster, and the others join it.
+//! Node 0 founds the cluster, and the others join it. At a restart every node is given the addresses of all members, because the stored
+//! ones are wrong if `--base-port` has changed.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,6 +15,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures::future::{Either, select};
+use minikv_core::env::disk::RealDisk;
+use minikv_core::node::stored_node;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::cluster;
@@ -52,6 +55,8 @@ struct DevNode {
     number: u16,
     dir: PathBuf,
     port: u16,
+    /// `NODE=HOST:PORT` of the other nodes that were members when this command started.
+    peers: Vec<String>,
     process: Option<Child>,
 }
 
@@ -64,6 +69,13 @@ impl DevNode {
     fn is_member(&self) -> bool {
         let is_admitted = matches!(MemberFile::read(&self.dir), Ok(Some(file)) if file.is_member());
         is_admitted && self.dir.join("identity").exists()
+    }
+
+    /// This node as `--peers` names it. `None`: it is not a member yet.
+    fn as_peer(&self) -> Option<String> {
+        // A node whose identity is unreadable reports that itself when it starts.
+        let stored = stored_node(&RealDisk, &self.dir).ok()??;
+        Some(format!("{}={}", stored.node, self.address(2)))
     }
 
     fn target(&self) -> TargetArgs {
@@ -103,6 +115,9 @@ impl DevNode {
             .stderr(log)
             // Ctrl-C reaches this process only, which then stops the nodes.
             .process_group(0);
+        if !self.peers.is_empty() {
+            command.args(["--peers", &self.peers.join(",")]);
+        }
         if let Some(join) = join {
             command.env("MINIKV_JOIN", join);
         }
@@ -161,9 +176,17 @@ pub async fn run(args: DevClusterArgs, output: Output) -> Result<(), Failure> {
         number,
         dir: args.dir.join(format!("node-{number}")),
         port: args.base_port + PORTS_APART * number,
+        peers: Vec::new(),
         process: None,
     };
     let mut nodes: Vec<DevNode> = (0..args.nodes).map(node).collect();
+    let peers: Vec<Option<String>> = nodes.iter().map(DevNode::as_peer).collect();
+    for node in &mut nodes {
+        let others = (0..)
+            .zip(&peers)
+            .filter(|(number, _)| *number != node.number);
+        node.peers = others.filter_map(|(_, peer)| peer.clone()).collect();
+    }
     let run = async {
         start_all(&mut nodes).await?;
         announce(&args, &nodes, output)?;
@@ -290,6 +313,7 @@ mod tests {
             number: 1,
             dir: dir.path().to_owned(),
             port: 9010,
+            peers: Vec::new(),
             process: None,
         };
         let admitted = MemberFile {

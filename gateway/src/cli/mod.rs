@@ -301,6 +301,52 @@ mod tests {
         command().debug_assert();
     }
 
+    /// Tokens and secrets are random base64, so one in 64 begins with `-`.
+    #[test]
+    fn every_flag_for_a_token_or_secret_accepts_a_leading_hyphen() {
+        fn check(command: &clap::Command) -> usize {
+            let mut checked = 0;
+            for arg in command.get_arguments() {
+                let name = arg.get_long().unwrap_or_default();
+                let values = arg.get_value_names().unwrap_or_default();
+                let is_token = values.iter().any(|value| value.starts_with("TOKEN"));
+                if is_token || name.ends_with("secret-key") || name.ends_with("access-key") {
+                    let command = command.get_name();
+                    assert!(arg.is_allow_hyphen_values_set(), "{command} --{name}");
+                    checked += 1;
+                }
+            }
+            checked + command.get_subcommands().map(check).sum::<usize>()
+        }
+        assert!(check(&command()) > 10);
+    }
+
+    #[test]
+    fn join_token_with_leading_hyphens_is_accepted_in_both_forms() {
+        for token in ["-SAbc@a:9002", "--Abc@a:9002", "-h_bc@a:9002"] {
+            let attached = format!("--join={token}");
+            for flag in [&["--join", token][..], &[&attached]] {
+                for start in [&["minikv"][..], &["minikv", "server"]] {
+                    let cli = Cli::try_parse_from([start, flag, &["--quiet"]].concat()).unwrap();
+                    let given = match cli.command {
+                        Some(Command::Server(args)) => args.given(),
+                        _ => cli.server.given(),
+                    };
+                    assert_eq!(given.flags, [("join", token.to_owned())]);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn next_flag_is_not_taken_as_a_missing_secret() {
+        for next in ["--quiet", "--data-dir=/srv", "--console-address=:9001"] {
+            let parsed = Cli::try_parse_from(["minikv", "server", "--root-secret-key", next]);
+            let error = parsed.unwrap_err().to_string();
+            assert!(error.contains("the value is missing"), "{error}");
+        }
+    }
+
     /// Only a command of MinIO's loses a word.
     #[test]
     fn the_command_of_a_minio_container_starts_a_server() {

@@ -90,6 +90,26 @@ fn flags() -> impl Iterator<Item = &'static Setting> {
     settings().iter().filter(|setting| setting.is_flag())
 }
 
+/// Settings whose values are generated, so they may begin with `-`.
+const PASTED: [&str; 3] = ["join", "root-access-key", "root-secret-key"];
+
+/// Rejects a flag in place of a value: `--root-secret-key $UNSET --data-dir=/srv` must not set a secret that anyone can guess.
+fn pasted_value(value: &str) -> Result<String, &'static str> {
+    let name = value.split_once('=').map_or(value, |(name, _)| name);
+    let is_flag = name.strip_prefix("--").is_some_and(|name| {
+        let server = super::command();
+        let is_named = |arg: &Arg| {
+            let names = arg.get_long_and_visible_aliases();
+            names.is_some_and(|names| names.contains(&name))
+        };
+        server.get_arguments().any(is_named)
+    });
+    if is_flag {
+        return Err("the value is missing: this is the next flag");
+    }
+    Ok(value.to_owned())
+}
+
 impl Args for SettingFlags {
     fn augment_args(command: Command) -> Command {
         flags().fold(command, |command, setting| {
@@ -110,12 +130,14 @@ impl Args for SettingFlags {
             // `--data-dir "$DIR"` without the variable must not mean some other directory.
             let value: ValueParser = match setting.path {
                 "data-dir" => NonEmptyStringValueParser::new().into(),
+                path if PASTED.contains(&path) => ValueParser::new(pasted_value),
                 _ => ValueParser::string(),
             };
             let mut arg = Arg::new(setting.path)
                 .long(setting.path)
                 .help(help)
                 .action(ArgAction::Set)
+                .allow_hyphen_values(PASTED.contains(&setting.path))
                 .value_parser(value);
             // As MinIO names them.
             arg = match setting.path {

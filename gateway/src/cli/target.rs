@@ -33,7 +33,12 @@ pub struct TargetArgs {
     #[arg(long, value_name = "URL")]
     pub http_endpoint: Option<String>,
     /// Access key [env: MINIKV_ROOT_ACCESS_KEY, AWS_ACCESS_KEY_ID]
-    #[arg(long, value_name = "KEY", requires = "secret_key")]
+    #[arg(
+        long,
+        value_name = "KEY",
+        requires = "secret_key",
+        allow_hyphen_values = true
+    )]
     pub access_key: Option<String>,
     /// Secret key [env: MINIKV_ROOT_SECRET_KEY, AWS_SECRET_ACCESS_KEY]
     #[arg(

@@ -43,7 +43,12 @@ pub struct WatchArgs {
     #[arg(long)]
     new: bool,
     /// Only what happened after this token
-    #[arg(long, value_name = "TOKEN", conflicts_with = "new")]
+    #[arg(
+        long,
+        value_name = "TOKEN",
+        conflicts_with = "new",
+        allow_hyphen_values = true
+    )]
     after: Option<String>,
     #[command(flatten)]
     target: TargetArgs,

@@ -12,6 +12,7 @@
 
 mod apart;
 mod backup;
+mod dev_cluster;
 mod disks;
 mod export;
 mod faults;

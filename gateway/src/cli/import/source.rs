@@ -29,10 +29,20 @@ pub struct SourceArgs {
     #[arg(long, value_name = "URL")]
     pub from: String,
     /// Access key at the source [env: MINIKV_FROM_ACCESS_KEY, AWS_ACCESS_KEY_ID]
-    #[arg(long, value_name = "KEY", conflicts_with = "from_profile")]
+    #[arg(
+        long,
+        value_name = "KEY",
+        conflicts_with = "from_profile",
+        allow_hyphen_values = true
+    )]
     pub from_access_key: Option<String>,
     /// Secret key at the source; in a variable, other users of this machine cannot see it [env: MINIKV_FROM_SECRET_KEY, AWS_SECRET_ACCESS_KEY]
-    #[arg(long, value_name = "SECRET", requires = "from_access_key")]
+    #[arg(
+        long,
+        value_name = "SECRET",
+        requires = "from_access_key",
+        allow_hyphen_values = true
+    )]
     pub from_secret_key: Option<String>,
     /// Take keys and region from this profile of the AWS tools [env: AWS_PROFILE]
     #[arg(long, value_name = "NAME")]
