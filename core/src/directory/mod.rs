@@ -184,7 +184,7 @@ impl Router {
                     }
                     Answer::TryAgain(TryAgain::StaleEpoch(_)) => return Ok(Outcome::Stale),
                     Answer::TryAgain(again) => {
-                        return Err(KvError::Unavailable(format!("group 0: {again:?}")));
+                        return Err(KvError::Unavailable(format!("group 0: {again}")));
                     }
                 }
             }
@@ -218,7 +218,7 @@ impl Router {
                     resolver::resolve_after_wait(self, group, &txn).await?
                 }
                 Answer::TryAgain(again) => {
-                    return Err(KvError::Unavailable(format!("{}: {again:?}", group.id)));
+                    return Err(KvError::Unavailable(format!("{}: {again}", group.id)));
                 }
             }
         }
@@ -259,7 +259,7 @@ impl Router {
         });
         match self.directory()?.propose_idempotent(body).await? {
             Answer::Done(_) => Ok(()),
-            other => Err(KvError::Unavailable(format!("group 0: {other:?}"))),
+            other => Err(KvError::Unavailable(format!("group 0: {other}"))),
         }
     }
 

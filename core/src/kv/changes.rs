@@ -18,7 +18,7 @@ use super::Kv;
 use crate::engine::View;
 use crate::group::Group;
 use crate::state::answer::Answer;
-use crate::state::cluster_version::CHANGES;
+use crate::state::cluster_version::{CHANGES, UNCOVERED};
 use crate::state::entry::Body;
 use crate::state::read::{self, FeedPage, FeedRead};
 use crate::types::{ChangeFilter, ChangesError, ChangesPage, FeedPosition, FeedToken, KvError};
@@ -51,12 +51,9 @@ impl Kv {
 
     async fn begin_feed(&self, group: &Group) -> Result<(), KvError> {
         self.router().require_version(CHANGES).await?;
-        let body = Body::KeepChanges(wire::KeepChanges { limit: KEPT });
-        match group.propose_idempotent(body).await? {
-            Answer::Done(_) => Ok(()),
-            Answer::Refused(why) => Err(why.into()),
-            Answer::TryAgain(why) => Err(KvError::Unavailable(format!("{}: {why:?}", group.id))),
-        }
+        // Not `may_write`: that would raise the version of a single node, and end its rollback window, for an optional field.
+        let record_uncovered = self.router().cluster_cache.version() >= UNCOVERED;
+        keep_changes(group, record_uncovered).await
     }
 
     /// Changes after a token. `limit` is shared out evenly among the groups, and each has one at least.
@@ -97,6 +94,26 @@ impl Kv {
             Some(error) if page.next == *after => Err(error),
             _ => Ok(page),
         }
+    }
+}
+
+/// Makes a feed that was started before cluster version 6 record what removals uncover. The cluster must have that version.
+pub(crate) async fn upgrade_feed(group: &Group) -> Result<(), KvError> {
+    if group.query_stale(read::feed_needs_upgrade).await? {
+        keep_changes(group, true).await?;
+    }
+    Ok(())
+}
+
+async fn keep_changes(group: &Group, record_uncovered: bool) -> Result<(), KvError> {
+    let body = Body::KeepChanges(wire::KeepChanges {
+        limit: KEPT,
+        record_uncovered,
+    });
+    match group.propose_idempotent(body).await? {
+        Answer::Done(_) => Ok(()),
+        Answer::Refused(why) => Err(why.into()),
+        Answer::TryAgain(why) => Err(KvError::Unavailable(format!("{}: {why}", group.id))),
     }
 }
 

@@ -10,7 +10,7 @@
 //! and the request is planned anew in here (`plan`). A gateway need not care.
 
 mod changed;
-mod changes;
+pub(crate) mod changes;
 mod get;
 mod listing;
 mod objects;

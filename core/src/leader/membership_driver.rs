@@ -58,7 +58,7 @@ enum StepError {
     #[error(transparent)]
     Kv(#[from] KvError),
     /// The group's state does not allow the step, at least not now.
-    #[error("{0:?}")]
+    #[error("{0}")]
     Refused(Box<Answer>),
     #[error("node {0} is not wanted any more")]
     NotWanted(u64),

@@ -74,7 +74,7 @@ pub use background::ScrubCounts;
 pub use boot::identity::{StoredNode, stored_node};
 pub use cluster::{
     ClusterError, ClusterNode, Handover, Move, Rebalance, RecoveredGroup, RecoveryPlan,
-    RecoveryRefused,
+    RecoveryRefused, VersionStatus,
 };
 pub use gateways::{Gateway, GatewayTokens};
 pub use minikv_proto::row::{MemberRole, NodeState};

@@ -31,6 +31,9 @@ pub struct NodeOptions {
     pub cluster: Option<Cluster>,
     /// The newest cluster version that this build reads. Tests take another one to be an older or a newer build.
     pub newest_version: ClusterVersion,
+    /// A new cluster starts at this version at most, because a node of an older build is to join it. `None`: at the newest version that
+    /// its founders read.
+    pub max_initial_version: Option<ClusterVersion>,
     /// What this node tells its cluster of itself.
     pub presence: Presence,
     /// Copies of everything, once there are as many nodes: 3 or 5. `None`: what the cluster has. Counts while there is one node.
@@ -180,6 +183,7 @@ impl NodeOptions {
             lifecycle: None,
             cluster: None,
             newest_version: ClusterVersion::NEWEST,
+            max_initial_version: None,
             presence: Presence::default(),
             replicas: None,
         }

@@ -167,7 +167,7 @@ impl Node {
         let (router, identity) = (self.router.clone(), self.identity.clone());
         let (options, in_cluster) = (self.options.clone(), self.in_cluster.clone());
         let (exclusion, peers) = (self.exclusion.clone(), transport.peers());
-        let known = transport.boots().known_nodes();
+        let (host, known) = (self.host.clone(), transport.boots().known_nodes());
         self.keep(task::spawn(async move {
             let presence = options.presence.clone();
             match options.cluster {
@@ -185,7 +185,7 @@ impl Node {
                     }
                 }
                 _ => {
-                    founding::found_together(router.clone(), identity.clone(), options).await;
+                    founding::found_together(&host).await;
                     joining::present(&router, &identity, &presence).await;
                 }
             }

@@ -267,7 +267,7 @@ async fn open_directory(
         registry.set_remote_groups(Box::new(move |id| weak.upgrade()?.remote_group(id)));
         transport.serve(registry.clone(), service);
     } else {
-        founding::found(&router, &identity, &options).await?;
+        founding::found(&host).await?;
     }
     let kv = Kv::new(Inner {
         router: router.clone(),

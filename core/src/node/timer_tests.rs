@@ -145,7 +145,8 @@ fn a_restart_gives_every_key_its_whole_time_again() {
 #[test]
 fn a_lock_outlives_the_leader_that_counted_its_time() {
     run(3, async {
-        let nodes = Nodes::start(3, 3, |_| {}, |_| {}).await;
+        let old = Some(super::ClusterVersion::FIRST);
+        let nodes = Nodes::start(3, 3, |_| {}, |new| new.max_initial_version = old).await;
         let kv = nodes.node(1).kv();
         let bucket = make_bucket(&kv, "locks").await;
         let ttl = 10 * SECOND;

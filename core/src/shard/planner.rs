@@ -93,7 +93,7 @@ pub(crate) async fn update_placements(router: &Router) -> Result<(), KvError> {
         });
         match directory.propose_idempotent(body).await? {
             Answer::Done(_) => {}
-            other => return Err(KvError::Unavailable(format!("group 0: {other:?}"))),
+            other => return Err(KvError::Unavailable(format!("group 0: {other}"))),
         }
     }
     Ok(())

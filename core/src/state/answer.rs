@@ -4,6 +4,8 @@
 //! * `Done` and `Refused` are final: a session keeps them, and a second delivery gets the same answer.
 //! * `TryAgain` changed nothing at all: it ended no stage, and no session keeps it.
 
+use std::fmt;
+
 use minikv_proto::entry::{self as wire, done::What, refused, try_again};
 use minikv_proto::row;
 
@@ -78,6 +80,34 @@ pub enum TryAgain {
     SourceChanged,
     /// Too early: something else must be over first.
     NotYet,
+}
+
+/// For error messages about an answer that the caller cannot use.
+impl fmt::Display for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Answer::Done(_) => f.write_str("the command returned an unexpected result"),
+            Answer::Refused(why) => why.fmt(f),
+            Answer::TryAgain(why) => why.fmt(f),
+        }
+    }
+}
+
+impl fmt::Display for TryAgain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            TryAgain::StalePlacement => "too few members have a copy of the data",
+            TryAgain::StaleEpoch(_) => "a concurrent change came first",
+            TryAgain::FactsBehind(_) => "the group does not have the bucket's latest settings yet",
+            TryAgain::NeedsAllowance(..) => "the group's quota share is used up",
+            TryAgain::Blocked(_) => "a transaction holds the key or bucket",
+            TryAgain::Moved(_) => "the key belongs to another group",
+            TryAgain::SessionGone => "the session has ended",
+            TryAgain::PartsChanged => "the parts of the upload have changed",
+            TryAgain::SourceChanged => "the source of the copy has changed",
+            TryAgain::NotYet => "an earlier operation has not finished yet",
+        })
+    }
 }
 
 impl Answer {

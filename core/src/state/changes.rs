@@ -19,7 +19,7 @@
 //! Elsewhere: reading (`read::changes`), whoever asks for it (`kv::changes`).
 
 use minikv_proto::{entry as wire, row};
-use row::{ChangeCause, ChangeKind};
+use row::{ChangeCause, ChangeKind, Uncovered};
 
 use super::answer::Done;
 use super::applying::{Applying, Place, Stop, unsupported};
@@ -61,7 +61,7 @@ impl NewChanges {
 }
 
 impl Applying<'_> {
-    /// Switches the feed on, or changes its limit.
+    /// Switches the feed on, or changes its settings.
     pub fn keep_changes(&mut self, keep: &wire::KeepChanges) -> Result<Done, Stop> {
         if keep.limit == 0 {
             return Err(Malformed("a feed that keeps nothing").into());
@@ -73,6 +73,7 @@ impl Applying<'_> {
         let feed = match known {
             Some(known) => row::Feed {
                 limit: keep.limit,
+                records_uncovered: known.records_uncovered || keep.record_uncovered,
                 ..known
             },
             None => row::Feed {
@@ -80,6 +81,7 @@ impl Applying<'_> {
                 newest: self.group.index,
                 rows: 0,
                 limit: keep.limit,
+                records_uncovered: keep.record_uncovered,
             },
         };
         self.ledger.put_row(keys::feed(), &feed)?;
@@ -173,8 +175,14 @@ impl Applying<'_> {
             row::Versioning::Enabled | row::Versioning::Suspended => ChangeKind::Remove,
         };
         let revision = self.next_seq(place.vshard)?;
+        let uncovered = match after.filter(|after| Some(after.seq) != before) {
+            Some(after) if after.delete_marker => Uncovered::Marker,
+            Some(_) => Uncovered::Object,
+            None => Uncovered::Unspecified,
+        };
         let change = row::Change {
             revision,
+            uncovered: uncovered as i32,
             before: before.unwrap_or(0),
             after: seq_of(after),
             gone: gone.seq,
@@ -211,7 +219,13 @@ impl Applying<'_> {
             .ledger
             .row(&key)?
             .ok_or_else(|| damaged(&key, "changes are kept, and their feed is not there"))?;
-        let changes = std::mem::take(&mut self.changes.rows);
+        let mut changes = std::mem::take(&mut self.changes.rows);
+        if !feed.records_uncovered {
+            // Members that run an older build do not write the field, and all members must have the same rows.
+            for change in &mut changes {
+                change.set_uncovered(Uncovered::Unspecified);
+            }
+        }
         for (ordinal, change) in (0..).zip(&changes) {
             let index = crate::planted!(
                 "change-position-by-sequence",

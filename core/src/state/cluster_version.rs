@@ -10,6 +10,7 @@
 //!   version 3   users, access keys and policies (`identity`), tenants that are deleted, quotas (`allowance`)
 //!   version 4   `SetTags.replaces`
 //!   version 5   the feed of changes, times to live (`timer`), conditions on a revision (`Conditions.if_match_seq`)
+//!   version 6   changes record what the removal of a version uncovers (`KeepChanges.record_uncovered`)
 //! ```
 //! To add a kind or a field: raise `NEWEST`, name its version in `needed_by`, and ask `ClusterCache::may_write` before using it.
 //!
@@ -27,10 +28,10 @@ use crate::engine::{EngineError, View};
 pub struct ClusterVersion(pub u32);
 
 impl ClusterVersion {
-    /// Of every cluster and every single node at first.
+    /// Of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest one that this build reads.
-    pub const NEWEST: ClusterVersion = ClusterVersion(5);
+    pub const NEWEST: ClusterVersion = ClusterVersion(6);
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -49,6 +50,8 @@ pub const CHANGES: ClusterVersion = ClusterVersion(5);
 pub const REVISIONS: ClusterVersion = ClusterVersion(5);
 /// Times to live need this version.
 pub const TIMERS: ClusterVersion = ClusterVersion(5);
+/// `KeepChanges.record_uncovered` needs this version.
+pub const UNCOVERED: ClusterVersion = ClusterVersion(6);
 
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {
@@ -59,10 +62,13 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         Body::PutCredential(put) if put.identity.is_some() => identity::VERSION,
         Body::PutTenant(put) if put.delete.is_some() => identity::VERSION,
         Body::SetTags(set) if set.replaces.is_some() => REPLACES_TAGS,
+        Body::KeepChanges(keep) if keep.record_uncovered => UNCOVERED,
         Body::KeepChanges(_) => CHANGES,
         Body::Renew(_) | Body::TimeOut(_) => TIMERS,
-        // No build has ever proposed them. Whoever does makes version 6.
-        Body::FreezeVshard(_) | Body::AdoptVshard(_) | Body::DropVshard(_) => ClusterVersion(6),
+        // No build has ever proposed them. The first one that does needs a new version.
+        Body::FreezeVshard(_) | Body::AdoptVshard(_) | Body::DropVshard(_) => {
+            ClusterVersion(ClusterVersion::NEWEST.0 + 1)
+        }
         body if timer::sets_one(body) => TIMERS,
         _ if conditions(body).is_some_and(|conditions| conditions.if_match_seq.is_some()) => {
             REVISIONS

@@ -50,6 +50,9 @@ pub struct KeyChange {
     pub before: Option<Revision>,
     /// The newest version of the key afterwards. `None`: there is none.
     pub after: Option<Revision>,
+    /// Whether the older version that a removal made the newest one is a delete marker. `None`: no version was uncovered, or the change
+    /// was recorded before cluster version 6.
+    pub uncovered_is_marker: Option<bool>,
     /// The version that was written, changed or removed.
     pub version: VersionId,
     /// Clients know that version as "null".

@@ -53,6 +53,11 @@ fn text(status: &Status) -> String {
         status.uptime_seconds,
         if status.ready { "ready" } else { "NOT READY" },
     );
+    text.extend(
+        status
+            .cluster_version
+            .and_then(|version| version.pending_upgrade()),
+    );
     if let Some(disk) = &status.disk {
         let room = if status.room {
             ""

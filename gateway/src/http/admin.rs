@@ -11,12 +11,15 @@ use minikv_core::node::NodeStatus;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cluster_version::ClusterVersionStatus;
 use super::health::{Check, is_ready};
 use super::{HttpState, answer};
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Status {
     pub version: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_version: Option<ClusterVersionStatus>,
     /// Id of the node, in hexadecimal.
     pub node: String,
     /// Number of this start.
@@ -129,6 +132,7 @@ impl Status {
     fn of(node: NodeStatus, checks: Vec<Check>, uptime_seconds: u64) -> Status {
         Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            cluster_version: Some(node.version.into()),
             // As text: JavaScript and jq round numbers above 2^53.
             node: format!("{:016x}", node.node_id),
             boot: node.boot,

@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use futures::future::BoxFuture;
-use minikv_core::node::{ClusterError, ClusterNode, MemberRole, Node, NodeState};
+use minikv_core::node::{ClusterError, ClusterNode, ClusterVersion, MemberRole, Node, NodeState};
 use minikv_net::Network;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -245,6 +245,23 @@ pub struct InitialQuestion {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Introduced {
     pub sealed: String,
+    /// The newest cluster version that the node reads. Absent: 5 at most.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supported_version: Option<u32>,
+}
+
+impl Introduced {
+    pub fn new(sealed: String) -> Introduced {
+        Introduced {
+            sealed,
+            supported_version: Some(ClusterVersion::NEWEST.0),
+        }
+    }
+
+    /// The newest cluster version that the responding node reads.
+    pub fn reads(&self) -> ClusterVersion {
+        ClusterVersion(self.supported_version.unwrap_or(5))
+    }
 }
 
 pub async fn introduce(
@@ -255,15 +272,13 @@ pub async fn introduce(
         return alone();
     };
     match (cluster.introduce)(question).await {
-        Ok(sealed) => answer(&Introduced { sealed }),
+        Ok(sealed) => answer(&Introduced::new(sealed)),
         Err(why) => refusal(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", &why),
     }
 }
 
+/// Also for a single node: its store has a version too.
 pub async fn upgrade(State(state): State<Arc<HttpState>>) -> Response {
-    if state.cluster.is_none() {
-        return alone();
-    }
     match state.probes.node().upgrade_cluster().await {
         Ok(version) => answer(&Upgraded {
             cluster_version: version.0.into(),

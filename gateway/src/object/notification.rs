@@ -276,6 +276,7 @@ mod tests {
             revision: Revision(1),
             before: None,
             after: Some(Revision(1)),
+            uncovered_is_marker: None,
             version: VersionId(1),
             is_null: true,
             size: 5,

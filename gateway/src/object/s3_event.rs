@@ -199,6 +199,7 @@ mod tests {
             revision: Revision(0x2a_1000),
             before: None,
             after: Some(Revision(0x2a_1000)),
+            uncovered_is_marker: None,
             version: VersionId(1),
             is_null: true,
             size: 5,

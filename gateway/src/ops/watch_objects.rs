@@ -222,7 +222,10 @@ async fn is_there(bucket: &Opened<'_>, change: &KeyChange) -> Result<bool, OpErr
     let Some(uncovered) = uncovered.filter(|_| change.before != change.after) else {
         return Ok(uncovered.is_some());
     };
-    // It may be a delete marker. If it is gone again, the next change says so.
+    if let Some(is_marker) = change.uncovered_is_marker {
+        return Ok(!is_marker);
+    }
+    // Recorded before cluster version 6. If the version has been removed since, its kind is unknown; a later change corrects the key.
     let which = VersionSelector::Id(uncovered.version_of(bucket.id, &change.key));
     let version = bucket.store().version(bucket, &change.key, &which).await;
     let version = version.map_err(|error| OpError::kv(error, &bucket.name, ""))?;

@@ -97,6 +97,7 @@ mod tests {
             revision: Revision(number as u64),
             before: None,
             after: None,
+            uncovered_is_marker: None,
             version: VersionId(0),
             is_null: true,
             size: 0,

@@ -200,7 +200,8 @@ fn versions_look_as_a_reader_of_plain_keys_sees_them() {
     let on = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     assert_eq!(world.s3("PUT", "/demo?versioning=", on.as_bytes()).0, 200);
     let mut stream = world.watch("demo?watch=now");
-    assert_eq!(stream.json()["type"], "token");
+    let start = stream.json();
+    assert_eq!(start["type"], "token");
     let put = |value: &str| world.put("/kv/v1/demo/a", value);
     let version = |revision: &str| {
         let (_, listed) = world.s3("GET", "/demo?versions=", b"");
@@ -227,18 +228,18 @@ fn versions_look_as_a_reader_of_plain_keys_sees_them() {
         assert_eq!(world.s3("DELETE", &path, b"").0, 204);
     };
     remove(marker);
-    // Each is read while the version that came back is there. Later it would be told as a delete.
-    let mut events = stream.events(4);
     let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
     assert_eq!(world.s3("PUT", "/demo/a?tagging=", tags.as_bytes()).0, 200);
     let newest = version("two");
     remove(&newest);
-    events.extend(stream.events(1));
     remove(&old);
-    events.extend(stream.events(1));
 
+    let events = stream.events(6);
     let expected = ["put", "put", "delete", "put", "put", "delete"];
     assert_eq!(kinds(&events), expected);
+    // A reader that starts after all versions were removed sees the same events.
+    let mut late = world.watch(&format!("demo?watch={}", start["token"].as_str().unwrap()));
+    assert_eq!(kinds(&late.events(6)), expected);
     let revisions = |at: usize| events[at]["revision"].clone();
     assert_eq!(revisions(0), json!(one));
     assert_eq!(revisions(1), json!(two));

@@ -107,6 +107,8 @@ fn empty_disk(seed: u64) -> SimDisk {
 fn options(this: u64, founders: u64, limits: Limits) -> NodeOptions {
     NodeOptions {
         data_groups: DATA_GROUPS,
+        // As if an older build had founded it, so that runs cover the upgrade too.
+        max_initial_version: Some(ClusterVersion::FIRST),
         cluster: Some(match this <= founders {
             true => Cluster::Found(Founders {
                 cluster: CLUSTER,

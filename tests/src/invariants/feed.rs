@@ -96,6 +96,7 @@ mod tests {
                 revision,
                 before: (number > 1).then(|| Revision((number - 1) << 12)),
                 after: Some(revision),
+                uncovered_is_marker: None,
                 version: revision.version_of(bucket, &key),
                 is_null: true,
                 size: 0,

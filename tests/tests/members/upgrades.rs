@@ -239,8 +239,8 @@ fn of_unknown_kind(entry: Entry, payload: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// A command of cluster version 6.
-fn of_version_6(entry: Entry, _: &[u8]) -> Bytes {
+/// A command of the next cluster version.
+fn of_next_version(entry: Entry, _: &[u8]) -> Bytes {
     let newer = Entry {
         body: Some(Body::FreezeVshard(FreezeVshard::default())),
         payload_len: 0,
@@ -267,8 +267,8 @@ fn a_leader_refuses_an_entry_that_it_cannot_read() {
     });
 }
 
-const OLD: ClusterVersion = ClusterVersion(5);
-const NEW: ClusterVersion = ClusterVersion(6);
+const OLD: ClusterVersion = ClusterVersion::NEWEST;
+const NEW: ClusterVersion = ClusterVersion(OLD.0 + 1);
 
 impl World {
     /// Stops a node, and starts it with another build.
@@ -311,9 +311,9 @@ fn a_cluster_is_upgraded_node_by_node() {
                 "{refused}"
             );
         }
-        let (outcome, put) = put_changed(&world, 6_001, of_version_6).await;
+        let (outcome, put) = put_changed(&world, 6_001, of_next_version).await;
         assert!(
-            matches!(&outcome, proposed::Outcome::Refused(why) if why.contains("needs cluster version 6")),
+            matches!(&outcome, proposed::Outcome::Refused(why) if why.contains(&format!("needs cluster version {NEW}"))),
             "{outcome:?}"
         );
         put.unwrap();
@@ -323,7 +323,7 @@ fn a_cluster_is_upgraded_node_by_node() {
         assert_eq!(world.upgrade(2).await.unwrap(), NEW);
         let know = || (1..=3).all(|node| world.node(node).cluster_version() == NEW);
         until("all nodes know the new version", know).await;
-        let (outcome, _) = put_changed(&world, 6_002, of_version_6).await;
+        let (outcome, _) = put_changed(&world, 6_002, of_next_version).await;
         assert!(matches!(&outcome, proposed::Outcome::Answer(_)), "{outcome:?}");
 
         world.nodes.crash(3, None);
@@ -331,15 +331,15 @@ fn a_cluster_is_upgraded_node_by_node() {
         world.nodes.start(3);
         let refused = || world.nodes.failed().pop().unwrap_or_default();
         until("the older build does not start", || !refused().is_empty()).await;
-        let why = "has format 6, this minikv knows up to 5; run the newer minikv that wrote it";
-        assert!(refused().ends_with(why), "{}", refused());
+        let why = format!("has format {NEW}, this minikv knows up to {OLD}; run the newer minikv that wrote it");
+        assert!(refused().ends_with(&why), "{}", refused());
         world.restart_as(3, NEW).await;
 
         // A new node of the older build.
         let joined = world.nodes.join();
         until("it is refused", || world.nodes.is_refused(joined)).await;
         let why = world.node(joined).refused().unwrap();
-        assert!(why.contains("reads cluster version 5, and the cluster has 6"), "{why}");
+        assert!(why.contains(&format!("reads cluster version {OLD}, and the cluster has {NEW}")), "{why}");
         let values = VALUES.chain([5_002, 5_003, 5_004, 6_001]);
         world.all_is_there(&[1, 2, 3], values).await;
     });

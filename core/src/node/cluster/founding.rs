@@ -1,6 +1,9 @@
 //! The first entries of a new cluster: they form its groups and write its directory.
 //!
-//! Always true: founding may crash anywhere and continues at the next start, because every step first looks whether it was done.
+//! Always true:
+//! * founding may crash anywhere and continues at the next start, because every step first looks whether it was done;
+//! * the initial cluster version is committed before the entry that founds the cluster. So a crash cannot leave a new cluster at an old
+//!   version, and the version of an existing one is never touched here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,12 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use minikv_proto::{entry as wire, row};
 
-use super::replicas;
+use super::hosting::GroupHost;
+use super::{replicas, upgrade};
 use crate::env::{clock, random};
 use crate::group::{Group, MemberStatus};
 use crate::ids::{GroupId, NodeId};
+use crate::node::StartError;
 use crate::node::boot::identity::Identity;
-use crate::node::{NodeOptions, StartError};
 use crate::shard::router::Router;
 use crate::state::answer::Answer;
 use crate::state::entry::Body;
@@ -23,11 +27,8 @@ use crate::types::{Credentials, KvError};
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Forms the groups and founds the cluster, as far as that was not done. Replaces the root credentials if they differ.
-pub(crate) async fn found(
-    router: &Arc<Router>,
-    identity: &Identity,
-    options: &NodeOptions,
-) -> Result<(), StartError> {
+pub(crate) async fn found(host: &Arc<GroupHost>) -> Result<(), StartError> {
+    let (router, identity, options) = (&host.router, &host.identity, &host.options);
     let voters = options.first_voters(identity.node);
     let map = router.map();
     let groups: Vec<Arc<Group>> = router.groups.all().collect();
@@ -55,13 +56,15 @@ pub(crate) async fn found(
     let cluster = read::cluster(&*view).map_err(StartError::state(GroupId::DIRECTORY))?;
     drop(view);
     if cluster.is_none() {
+        let set = upgrade::set_initial_version(host, &voters).await;
+        set.map_err(StartError::group(GroupId::DIRECTORY))?;
         let root = options.root.clone().unwrap_or_else(draw_credentials);
         let answer = directory
             .propose_idempotent(first_entry(identity, &voters, &root))
             .await
             .map_err(failed)?;
         if !matches!(answer, Answer::Done(_)) {
-            return Err(failed(KvError::Unavailable(format!("{answer:?}"))));
+            return Err(failed(KvError::Unavailable(answer.to_string())));
         }
     } else if let Some(root) = &options.root {
         router.set_root_credentials(root).await.map_err(failed)?;
@@ -95,23 +98,25 @@ async fn form(group: &Group, voters: &[NodeId], vshards: Vec<u32>) -> Result<(),
     });
     match group.propose_idempotent(body).await {
         Ok(Answer::Done(_)) => Ok(()),
-        Ok(other) => Err(StartError::group(group.id)(format!("{other:?}"))),
+        Ok(other) => Err(StartError::group(group.id)(other.to_string())),
         Err(error) => Err(StartError::group(group.id)(error)),
     }
 }
 
 /// Of several founders the first one founds the cluster and the others wait for it. Returns when that is done, which takes a
 /// majority.
-pub(crate) async fn found_together(router: Arc<Router>, identity: Identity, options: NodeOptions) {
+pub(crate) async fn found_together(host: &Arc<GroupHost>) {
+    let (router, identity, options) = (&host.router, &host.identity, &host.options);
     let is_first = options.first_voters(identity.node).first() == Some(&identity.node);
     loop {
         // The cluster was founded long ago, and group 0 lies on other nodes by now.
         if router.groups.find(GroupId::DIRECTORY).is_none() && router.load_initial_map().is_some() {
             return;
         }
-        let founded = match is_first {
-            true => found(&router, &identity, &options).await,
-            false => founded_by_another(&router).await,
+        let founded = if is_first {
+            found(host).await
+        } else {
+            founded_by_another(router).await
         };
         match founded {
             Ok(()) => return,

@@ -68,7 +68,7 @@ impl Node {
         match directory.propose_idempotent(join).await? {
             Answer::Done(Done::Number(id)) => Ok(id),
             Answer::Refused(Refusal::Unsupported(why)) => Err(ClusterError::Refused(why)),
-            other => Err(KvError::Unavailable(format!("group 0: {other:?}")).into()),
+            other => Err(KvError::Unavailable(format!("group 0: {other}")).into()),
         }
     }
 }

@@ -132,7 +132,7 @@ pub(crate) async fn admit(router: &Router, asked: row::Node) -> Result<peer::Joi
     let directory = router.directory()?;
     let id = asked.id;
     let unexpected =
-        |answer: Answer| HostError::from(KvError::Unavailable(format!("group 0: {answer:?}")));
+        |answer: Answer| HostError::from(KvError::Unavailable(format!("group 0: {answer}")));
     let join = Body::JoinNode(wire::JoinNode { node: Some(asked) });
     match directory.propose_idempotent(join).await? {
         Answer::Done(Done::Number(number)) if number == id => {}

@@ -90,7 +90,7 @@ pub enum RecoveryRefused {
     Failed(String),
 }
 
-fn list<T: ToString>(all: &[T]) -> String {
+pub(super) fn list<T: ToString>(all: &[T]) -> String {
     let all: Vec<String> = all.iter().map(ToString::to_string).collect();
     all.join(", ")
 }

@@ -34,3 +34,4 @@ pub(crate) use host_error::HostError;
 pub use lost_majority::{RecoveredGroup, RecoveryPlan, RecoveryRefused};
 pub use operator::{ClusterError, ClusterNode};
 pub use rebalance::{Handover, Move, Rebalance};
+pub use upgrade::VersionStatus;

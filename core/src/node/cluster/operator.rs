@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minikv_proto::entry as wire;
 use minikv_proto::row::{self, MemberRole, NodeState};
 
+use super::lost_majority::list;
 use super::upgrade;
 use crate::engine::EngineError;
 use crate::group::cluster_cache::{ClusterState, node_state};
@@ -48,8 +49,8 @@ pub enum ClusterError {
     Gone(u64),
     /// Groups still have members there.
     #[error(
-        "node {node} still has members of groups {groups:?}; drain it and wait until it has none, or, if it is lost for \
-         good, remove it by force"
+        "node {node} still has members of groups {}; drain it and wait until it has none, or, if it is lost for \
+         good, remove it by force", list(.groups)
     )]
     StillHolds { node: u64, groups: Vec<u16> },
     /// Its groups could not move to other nodes.
@@ -188,7 +189,9 @@ impl Node {
     /// Lets all nodes write what the newest build that each of them runs can read. Older builds are refused from then on. Returns the
     /// cluster version after that.
     pub async fn upgrade_cluster(&self) -> Result<ClusterVersion, ClusterError> {
-        upgrade::raise(&self.host).await
+        let version = upgrade::raise(&self.host, None).await?;
+        upgrade::upgrade_feeds(&self.host, self.router.data_groups()?).await;
+        Ok(version)
     }
 
     /// The cluster version, as far as this node knows.
@@ -289,6 +292,11 @@ pub(crate) async fn change_state(
         match node_state(row) {
             state if state == to => return Ok(()),
             NodeState::Gone => return Err(ClusterError::Gone(node)),
+            NodeState::Joining if to == NodeState::Draining => {
+                return Err(ClusterError::Refused(format!(
+                    "node {node} has not finished joining and holds no data; remove it instead: minikv cluster remove {node}"
+                )));
+            }
             _ => {}
         }
         let body = Body::SetNodeState(wire::SetNodeState {
@@ -304,7 +312,7 @@ pub(crate) async fn change_state(
                 return Err(ClusterError::Refused(why));
             }
             other => {
-                return Err(KvError::Unavailable(format!("group 0: {other:?}")).into());
+                return Err(KvError::Unavailable(format!("group 0: {other}")).into());
             }
         }
     }

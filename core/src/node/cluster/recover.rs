@@ -366,7 +366,7 @@ async fn change_directory(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<
         });
         match directory.propose_idempotent(body).await? {
             Answer::Done(_) => {}
-            other => return Err(KvError::Unavailable(format!("group 0: {other:?}")).into()),
+            other => return Err(KvError::Unavailable(format!("group 0: {other}")).into()),
         }
     }
     Ok(())

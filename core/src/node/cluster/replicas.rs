@@ -50,7 +50,7 @@ async fn change(router: &Router, wanted: usize) -> Result<(), ClusterError> {
         match directory.propose_idempotent(entry).await? {
             Answer::Done(_) => return Ok(()),
             Answer::TryAgain(TryAgain::StaleEpoch(_)) => {}
-            other => return Err(KvError::Unavailable(format!("group 0: {other:?}")).into()),
+            other => return Err(KvError::Unavailable(format!("group 0: {other}")).into()),
         }
     }
     Err(KvError::Unavailable("the cluster changes too fast".to_owned()).into())

@@ -4,7 +4,8 @@
 //!   every node: what do you read? ── group 0: it is being raised ── every node: no older build may use my disk ── group 0: it is raised
 //! ```
 //! The operator asks for it, or it happens by itself a day after all nodes run the newer build: until then the older one may return.
-//! A node that is alone raises it when something needs more.
+//! A node that is alone raises it only as far as a request needs, or when the operator asks. A new cluster has no older build to return
+//! to, so it starts at the newest version that its founders read.
 //!
 //! Always true:
 //! * when the version has been raised, no node of the cluster can run an older build: each has noted that on its disk before;
@@ -25,13 +26,16 @@ use super::hosting::GroupHost;
 use super::operator::ClusterError;
 use super::{HostError, joining};
 use crate::env::{clock, task};
+use crate::group::Group;
 use crate::group::cluster_cache::{ClusterState, node_state};
 use crate::ids::{GroupId, NodeId};
 use crate::jobs::{Job, JobError};
+use crate::kv::changes::upgrade_feed;
+use crate::node::Node;
 use crate::node::boot::identity;
 use crate::replica::peers::PeerError;
 use crate::state::answer::{Answer, TryAgain};
-use crate::state::cluster_version::{ClusterVersion, KEY, TABLE, VersionRow};
+use crate::state::cluster_version::{ClusterVersion, KEY, TABLE, UNCOVERED, VersionRow};
 use crate::state::entry::Body;
 use crate::types::KvError;
 
@@ -40,8 +44,45 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The older build may return for so long.
 const MAY_RETURN_MS: u64 = 24 * 3600 * 1000;
+/// How long a new cluster waits for all its founders to report their versions.
+const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(10);
+const FOUNDERS_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The row may change between reading and writing it, and nodes may join.
 const MAX_TRIES: usize = 16;
+
+/// The cluster version, and the upgrade that is pending.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct VersionStatus {
+    pub current: ClusterVersion,
+    /// The newest version that this build reads. An upgrade is pending if it is above `current`.
+    pub supported: ClusterVersion,
+    /// When the version rises without an operator, in milliseconds since 1970. `None`: not scheduled, or not known on this node.
+    pub automatic_at_ms: Option<u64>,
+}
+
+impl VersionStatus {
+    /// `row`: `None` if it could not be read.
+    pub(super) fn of(host: &GroupHost, row: Option<&VersionRow>) -> VersionStatus {
+        let cached = host.router.cluster_cache.version();
+        let current = row.map_or(cached, |row| row.version().max(cached));
+        let scheduled = row.filter(|known| known.row.readable > current.0);
+        VersionStatus {
+            current,
+            supported: host.options.newest_version,
+            automatic_at_ms: scheduled.map(|known| known.row.readable_since_ms + MAY_RETURN_MS),
+        }
+    }
+}
+
+impl Node {
+    /// The cluster version as this node knows it. Sends no request.
+    pub fn version_status(&self) -> VersionStatus {
+        let directory = self.router.groups.find(GroupId::DIRECTORY);
+        // An unreadable row is reported as damage of group 0.
+        let row = directory.and_then(|group| VersionRow::read(&*group.replica.view()).ok());
+        VersionStatus::of(&self.host, row.as_ref())
+    }
+}
 
 /// What the leader of group 0 does about the version on its own account.
 #[derive(Clone, PartialEq, Debug)]
@@ -89,7 +130,70 @@ pub(crate) async fn run(host: Weak<GroupHost>, job: Job) {
         drop(cluster_cache);
         let Some(host) = host.upgrade() else { return };
         job.report(look(&host).await.map_err(JobError::transient));
+        let led = host.router.groups.data().filter(|group| group.leads());
+        upgrade_feeds(&host, led.collect()).await;
     }
+}
+
+/// Switches existing change feeds to the format that the cluster version allows. The leader of a group retries what fails.
+pub(super) async fn upgrade_feeds(host: &GroupHost, groups: Vec<Arc<Group>>) {
+    if host.router.cluster_cache.version() < UNCOVERED {
+        return;
+    }
+    let upgrades = groups.iter().map(|group| async move {
+        if let Err(error) = upgrade_feed(group).await {
+            tracing::warn!(group = %group.id, %error, "the change feed was not upgraded; retrying in a minute");
+        }
+    });
+    join_all(upgrades).await;
+}
+
+/// Commits the version of a cluster that is about to be founded. No node can join meanwhile, so one entry is enough.
+pub(super) async fn set_initial_version(
+    host: &Arc<GroupHost>,
+    founders: &[NodeId],
+) -> Result<(), ClusterError> {
+    let options = &host.options;
+    let limit = options
+        .max_initial_version
+        .unwrap_or(options.newest_version);
+    if limit <= ClusterVersion::FIRST {
+        return Ok(());
+    }
+    let deadline = clock::now() + FOUNDERS_TIMEOUT;
+    let version = loop {
+        let reserved = async {
+            let readable = newest_of_all(host, founders, ClusterVersion(0)).await?;
+            let version = readable.min(limit);
+            let kept = newest_of_all(host, founders, version).await?;
+            Ok::<_, ClusterError>((kept >= version).then_some(version))
+        };
+        match reserved.await {
+            Ok(Some(version)) => break version,
+            Err(error) if founders.len() == 1 => return Err(error),
+            // A majority is enough to found a cluster, and the missing founder may run an older build.
+            _ if clock::now() >= deadline => {
+                tracing::warn!(
+                    "a founder did not respond, so the cluster starts at version 1; run `minikv cluster upgrade` when it is up"
+                );
+                return Ok(());
+            }
+            _ => clock::sleep(FOUNDERS_RETRY_DELAY).await,
+        }
+    };
+    let known = host.router.directory()?.query(VersionRow::read).await?;
+    let row = row::ClusterVersion {
+        version: version.0,
+        ..row::ClusterVersion::default()
+    };
+    if version > known.version() && !write(host, row, known.revision).await? {
+        return Err(KvError::Unavailable(
+            "the cluster version was changed concurrently".to_owned(),
+        )
+        .into());
+    }
+    host.router.cluster_cache.learn_version(version);
+    Ok(())
 }
 
 async fn look(host: &Arc<GroupHost>) -> Result<(), ClusterError> {
@@ -102,22 +206,27 @@ async fn look(host: &Arc<GroupHost>) -> Result<(), ClusterError> {
     let (known, nodes) = read(host).await?;
     cache.learn_version(known.version());
     if nodes == [host.identity.node] {
-        return match cache.wanted_version() > known.version() {
-            true => raise(host).await.map(drop),
-            false => Ok(()),
-        };
+        // No further than needed: every step locks out another build that the operator may want to return to.
+        let wanted = cache.wanted_version();
+        if wanted > known.version() {
+            raise(host, Some(wanted)).await?;
+        }
+        return Ok(());
     }
     let newest = newest_of_all(host, &nodes, ClusterVersion(0)).await?;
     match next_step(&known, newest, cache.now_ms()) {
         Step::Nothing => {}
         Step::Note(row) => _ = write(host, row, known.revision).await?,
-        Step::Raise => _ = raise(host).await?,
+        Step::Raise => _ = raise(host, None).await?,
     }
     Ok(())
 }
 
-/// Raises the version as far as all nodes can read. Returns it.
-pub(crate) async fn raise(host: &Arc<GroupHost>) -> Result<ClusterVersion, ClusterError> {
+/// Raises the version as far as all nodes can read, but not above `limit`. Returns it.
+pub(crate) async fn raise(
+    host: &Arc<GroupHost>,
+    limit: Option<ClusterVersion>,
+) -> Result<ClusterVersion, ClusterError> {
     for _ in 0..MAX_TRIES {
         let (known, nodes) = read(host).await?;
         let all = versions_of(host, &nodes, ClusterVersion(0)).await?;
@@ -131,6 +240,10 @@ pub(crate) async fn raise(host: &Arc<GroupHost>) -> Result<ClusterVersion, Clust
                 true => Err(too_old(host, oldest, to, newest.unwrap_or(to))),
                 false => Ok(known.version()),
             };
+        }
+        let to = limit.map_or(to, |limit| to.min(limit));
+        if to <= known.version() {
+            return Ok(known.version());
         }
         let next = row::ClusterVersion {
             next: to.0,
@@ -245,7 +358,7 @@ async fn write(host: &GroupHost, row: row::ClusterVersion, revision: u64) -> Res
     match host.router.directory()?.propose_idempotent(body).await? {
         Answer::Done(_) => Ok(true),
         Answer::TryAgain(TryAgain::StaleEpoch(_)) => Ok(false),
-        other => Err(KvError::Unavailable(format!("group 0: {other:?}"))),
+        other => Err(KvError::Unavailable(format!("group 0: {other}"))),
     }
 }
 
@@ -353,7 +466,8 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::env::sim::{SimDisk, run};
-    use crate::node::{Node, NodeOptions, StartError};
+    use crate::node::cluster_tests::Nodes;
+    use crate::node::{NodeOptions, StartError, sim_tests};
 
     fn known(version: u32, next: u32, readable: u32, readable_since_ms: u64) -> VersionRow {
         VersionRow {
@@ -400,6 +514,7 @@ mod tests {
         let options = |newest_version| {
             let mut options = NodeOptions::new("/data");
             options.newest_version = newest_version;
+            options.max_initial_version = Some(ClusterVersion::FIRST);
             options.data_groups = 1;
             options.limits.segment_bytes = Some(512 << 10);
             options.limits.overlay_bytes = 1 << 20;
@@ -423,6 +538,104 @@ mod tests {
             }
             let refused = Node::start(disk.env(), options(one)).await.err();
             assert!(matches!(refused, Some(StartError::NewerFormat { .. })));
+        });
+    }
+
+    fn build(newest_version: ClusterVersion) -> NodeOptions {
+        NodeOptions {
+            newest_version,
+            ..sim_tests::options()
+        }
+    }
+
+    #[test]
+    fn new_store_starts_at_the_newest_version_and_refuses_older_builds() {
+        run(2, async {
+            let (disk, newest) = (sim_tests::disk(2), ClusterVersion::NEWEST);
+            for _ in 0..2 {
+                let node = Node::start(disk.env(), build(newest)).await.unwrap();
+                assert_eq!(node.version_status().current, newest);
+                node.shutdown(Duration::from_secs(5)).await;
+            }
+            let refused = Node::start(disk.env(), build(ClusterVersion(5)))
+                .await
+                .err();
+            assert!(matches!(refused, Some(StartError::NewerFormat { .. })));
+        });
+    }
+
+    #[test]
+    fn new_cluster_starts_at_the_newest_version_that_all_founders_read() {
+        for third in [ClusterVersion::NEWEST, ClusterVersion(5)] {
+            run(3, async move {
+                let set_build = |options: &mut NodeOptions| {
+                    if options.cluster.as_ref().unwrap().ids().1 == 3 {
+                        options.newest_version = third;
+                    }
+                };
+                let nodes = Nodes::start(3, 3, |_| {}, set_build).await;
+                for node in 1..=3 {
+                    assert_eq!(nodes.node(node).version_status().current, third);
+                }
+                nodes.node(2).kv().feed_now().await.unwrap();
+            });
+        }
+    }
+
+    async fn feeds_to_upgrade(node: &Node) -> usize {
+        let mut count = 0;
+        for group in node.router.data_groups().unwrap() {
+            let needs_upgrade = group.query(crate::state::read::feed_needs_upgrade);
+            count += usize::from(needs_upgrade.await.unwrap());
+        }
+        count
+    }
+
+    #[test]
+    fn existing_store_can_roll_back_until_the_operator_upgrades_it() {
+        run(4, async {
+            let (disk, old) = (sim_tests::disk(4), ClusterVersion(5));
+            let created_by_old_build = NodeOptions {
+                max_initial_version: Some(ClusterVersion::FIRST),
+                ..build(old)
+            };
+            let node = Node::start(disk.env(), created_by_old_build).await.unwrap();
+            node.shutdown(Duration::from_secs(5)).await;
+            for newest in [ClusterVersion::NEWEST, old] {
+                let node = Node::start(disk.env(), build(newest)).await.unwrap();
+                node.kv().feed_now().await.unwrap();
+                clock::sleep(2 * CHECK_INTERVAL).await;
+                let status = node.version_status();
+                assert_eq!((status.current, status.supported), (old, newest));
+                assert!(feeds_to_upgrade(&node).await > 0);
+                node.shutdown(Duration::from_secs(5)).await;
+            }
+            let node = Node::start(disk.env(), sim_tests::options()).await.unwrap();
+            assert_eq!(
+                node.upgrade_cluster().await.unwrap(),
+                ClusterVersion::NEWEST
+            );
+            assert_eq!(feeds_to_upgrade(&node).await, 0);
+        });
+    }
+
+    #[test]
+    fn pending_upgrade_is_scheduled_and_leaders_upgrade_their_feeds_after_it() {
+        run(5, async {
+            let old = Some(ClusterVersion(5));
+            let nodes = Nodes::start(5, 3, |_| {}, |new| new.max_initial_version = old).await;
+            let node = nodes.node(2);
+            node.kv().feed_now().await.unwrap();
+            clock::sleep(CHECK_INTERVAL + Duration::from_secs(5)).await;
+            let status = node.version_status();
+            assert_eq!(Some(status.current), old);
+            assert!(status.automatic_at_ms > Some(clock::wall_ms() + MAY_RETURN_MS / 2));
+            assert!(feeds_to_upgrade(node).await > 0);
+            // As the leader of group 0 does when that time has come.
+            raise(&node.host, None).await.unwrap();
+            clock::sleep(CHECK_INTERVAL + Duration::from_secs(5)).await;
+            assert_eq!(node.version_status().automatic_at_ms, None);
+            assert_eq!(feeds_to_upgrade(node).await, 0);
         });
     }
 }

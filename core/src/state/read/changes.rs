@@ -4,7 +4,7 @@
 //! the view is: rows of the feed are never added behind one that is there.
 
 use minikv_proto::row;
-use row::{ChangeCause as CauseRow, ChangeKind as KindRow};
+use row::{ChangeCause as CauseRow, ChangeKind as KindRow, Uncovered};
 
 use super::{incarnation, row, sound};
 use crate::engine::{EngineError, View};
@@ -52,6 +52,12 @@ fn feed(view: &dyn View) -> Result<Option<(row::Feed, FeedPosition)>, EngineErro
 /// Behind the newest change. `None`: the group keeps no changes.
 pub fn end_of_feed(view: &dyn View) -> Result<Option<FeedPosition>, EngineError> {
     Ok(feed(view)?.map(|(_, end)| end))
+}
+
+/// Whether the group has a feed that does not record what removals uncover yet.
+pub fn feed_needs_upgrade(view: &dyn View) -> Result<bool, EngineError> {
+    let feed = row::<row::Feed>(view, &keys::feed())?;
+    Ok(feed.is_some_and(|feed| !feed.records_uncovered))
 }
 
 /// At most `max` changes from `from` on.
@@ -129,6 +135,12 @@ fn change_of_row(
         Ok(CauseRow::Expiry) => ChangeCause::Expiry,
         Err(_) => return Err(Malformed("cause of a change")),
     };
+    let uncovered_is_marker = match Uncovered::try_from(change.uncovered) {
+        Ok(Uncovered::Unspecified) => None,
+        Ok(Uncovered::Object) => Some(false),
+        Ok(Uncovered::Marker) => Some(true),
+        Err(_) => return Err(Malformed("uncovered version of a change")),
+    };
     let after = match kind {
         ChangeKind::Put | ChangeKind::DeleteMarker => change.revision,
         _ => change.after,
@@ -148,6 +160,7 @@ fn change_of_row(
         revision: Revision(change.revision),
         before: revision_of(change.before),
         after: revision_of(after),
+        uncovered_is_marker,
         is_null: change.null,
         size: change.size,
         etag: change.etag,

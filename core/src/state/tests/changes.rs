@@ -1,6 +1,6 @@
 //! The feed of changes: what each entry adds, what goes, and that replaying it gives the state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use minikv_proto::entry as wire;
@@ -21,8 +21,15 @@ use crate::types::{
 /// A group that keeps this many changes.
 fn world(limit: u64) -> World {
     let mut w = World::new();
-    w.done(Body::KeepChanges(wire::KeepChanges { limit }));
+    w.done(keep_changes(limit, true));
     w
+}
+
+fn keep_changes(limit: u64, record_uncovered: bool) -> Body {
+    Body::KeepChanges(wire::KeepChanges {
+        limit,
+        record_uncovered,
+    })
 }
 
 fn end(w: &World) -> FeedPosition {
@@ -105,6 +112,10 @@ fn replay(changes: &[KeyChange]) -> Keys {
         }
         let after = change.after.map(|revision| revision.0);
         assert_eq!(after, newest(versions), "{change:?}");
+        let is_removal = matches!(change.kind, ChangeKind::Delete | ChangeKind::RemoveVersion);
+        let uncovered = versions.first().filter(|_| is_removal && after != before);
+        let is_marker = uncovered.map(|version| version.marker);
+        assert_eq!(change.uncovered_is_marker, is_marker, "{change:?}");
         if is_new {
             let before = revisions.insert(name, change.revision);
             assert!(before < Some(change.revision), "a revision went back");
@@ -368,7 +379,7 @@ fn a_position_of_another_past_is_not_believed() {
 #[test]
 fn a_new_group_is_read_from_its_beginning() {
     let mut w = World::of(GROUP, Vec::new());
-    let keep = Body::KeepChanges(wire::KeepChanges { limit: 10 });
+    let keep = keep_changes(10, true);
     w.done(keep.clone());
     let page = page(&w, FeedPosition::default(), &ChangeFilter::default(), 9);
     assert_eq!(page.next, end(&w));
@@ -384,7 +395,7 @@ fn a_new_group_is_read_from_its_beginning() {
     let before = end(&w);
     w.done(keep);
     assert_eq!(end(&w), before);
-    let nothing = Body::KeepChanges(wire::KeepChanges { limit: 0 });
+    let nothing = keep_changes(0, true);
     assert!(matches!(w.answer(nothing), Answer::Refused(_)));
 }
 
@@ -403,6 +414,28 @@ fn replaying_the_changes_gives_the_state() {
         assert_eq!(replay(&all), stored(&w, &buckets), "seed {seed}");
         w.check();
     }
+}
+
+/// Until the feed is upgraded, its rows must equal those that an older build writes.
+#[test]
+fn uncovered_versions_are_recorded_only_after_the_feed_is_upgraded() {
+    let recorded = |settings: &[bool]| {
+        let mut kinds = BTreeSet::new();
+        for seed in 0..4 {
+            let mut w = World::new();
+            for record_uncovered in settings {
+                w.done(keep_changes(100_000, *record_uncovered));
+            }
+            let from = end(&w);
+            any_history(&mut w, seed, 500);
+            let all = changes(&w, from).into_iter();
+            kinds.extend(all.filter_map(|change| change.uncovered_is_marker));
+        }
+        Vec::from_iter(kinds)
+    };
+    assert_eq!(recorded(&[false]), [false; 0]);
+    // A late entry of a node that has not learned the new version must not switch it off.
+    assert_eq!(recorded(&[false, true, false]), [false, true]);
 }
 
 /// Transactions that overlap, and single writes between them.

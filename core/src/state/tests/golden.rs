@@ -913,7 +913,10 @@ pub(super) fn all_entries() -> Vec<Body> {
             tags_crc64: 0x1122_3344_5566_7788,
             newer: 3,
         }),
-        Body::KeepChanges(wire::KeepChanges { limit: 100_000 }),
+        Body::KeepChanges(wire::KeepChanges {
+            limit: 100_000,
+            record_uncovered: false,
+        }),
         Body::Renew(wire::Renew {
             target: target(),
             conditions: conditions(),

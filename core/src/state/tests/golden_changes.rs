@@ -1,9 +1,11 @@
 //! Rows of the feed of changes, as stores keep them for ever (see `golden`).
 
 use bytes::Bytes;
-use minikv_proto::row;
+use minikv_proto::{entry as wire, row};
 
-use super::golden::{B, KEY, V, check_row};
+use super::golden::{B, KEY, V, check, check_row};
+use crate::state::cluster_version::{UNCOVERED, needed_by};
+use crate::state::entry::{self, Body, Entry};
 use crate::state::keys;
 
 #[test]
@@ -21,8 +23,14 @@ fn golden_rows_of_the_feed() {
         newest: 0x5678,
         rows: 99,
         limit: 100_000,
+        records_uncovered: false,
     };
     check_row("feed", keys::feed(), &feed);
+    let feed = row::Feed {
+        records_uncovered: true,
+        ..feed
+    };
+    check_row("feed_records_uncovered", keys::feed(), &feed);
     let written = row::Change {
         bucket: B.0,
         key: Bytes::from_static(KEY),
@@ -47,4 +55,32 @@ fn golden_rows_of_the_feed() {
         ..written
     };
     check_row("change_remove", keys::change(0x9A, 0), &removed);
+    for (name, uncovered) in [
+        ("change_uncovers_object", row::Uncovered::Object),
+        ("change_uncovers_marker", row::Uncovered::Marker),
+    ] {
+        let change = row::Change {
+            uncovered: uncovered as i32,
+            ..removed.clone()
+        };
+        check_row(name, keys::change(0x9A, 0), &change);
+    }
+}
+
+#[test]
+fn golden_entry_that_records_uncovered_versions() {
+    let body = Body::KeepChanges(wire::KeepChanges {
+        limit: 100_000,
+        record_uncovered: true,
+    });
+    assert_eq!(needed_by(&body), UNCOVERED);
+    let entry = Entry {
+        now_ms: 1_700_000_000_123,
+        command: None,
+        payload_len: 0,
+        body: Some(body),
+    };
+    let bytes = entry::encode(entry.clone(), b"");
+    assert_eq!(entry::decode(&bytes).unwrap().entry, entry);
+    check("entries", "keep_changes_uncovered", &[("entry", &bytes)]);
 }

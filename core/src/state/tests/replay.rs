@@ -163,7 +163,10 @@ fn deletions_of_buckets_of_version_0_1_are_replayed_as_they_were() {
 fn changes_are_replayed_as_they_were() {
     check("changes", GROUP, || {
         let mut w = group(GROUP);
-        w.done(Body::KeepChanges(wire::KeepChanges { limit: 40 }));
+        w.done(Body::KeepChanges(wire::KeepChanges {
+            limit: 40,
+            record_uncovered: true,
+        }));
         any_history(&mut w, 2, 300);
         w
     });

@@ -21,7 +21,7 @@ use std::time::Duration;
 use minikv_core::env::disk::RealDisk;
 use minikv_core::env::random;
 use minikv_core::node::{
-    Cluster, Founders, Joining, Presence, StartError, StoredNode, lock, stored_node,
+    Cluster, ClusterVersion, Founders, Joining, Presence, StartError, StoredNode, lock, stored_node,
 };
 use minikv_net::{Authority, JoinError, JoinReply, JoinRequest, NetError, NodeKey};
 use zeroize::Zeroizing;
@@ -107,6 +107,8 @@ pub struct Member {
     pub listen: ListenAddr,
     /// The cluster begins with this start.
     pub is_founding: bool,
+    /// The newest cluster version that all nodes of `initial-nodes` read, if this node founds their cluster.
+    pub max_initial_version: Option<ClusterVersion>,
 }
 
 /// Whether this is how people write the id of that cluster.
@@ -154,9 +156,11 @@ pub async fn of(loaded: &Loaded, port: &Port<'_>) -> Result<Option<Member>, Memb
     let mut replaces = given(&config.replace).map(parse_node).transpose()?;
     let mut join = config.join.clone().unwrap_or_else(|| Secret::new(""));
     let is_new = stored.is_none() && !file.as_ref().is_some_and(MemberFile::is_member);
+    let mut max_initial_version = None;
     if is_new && join.expose().is_empty() && !config.initial_nodes.is_empty() {
-        match initial::meet(config, &presence.address, port).await? {
-            Met::Begin => {}
+        let (met, version) = initial::meet_with_version(config, &presence.address, port).await?;
+        match met {
+            Met::Begin => max_initial_version = version,
             Met::Join {
                 join: found,
                 before,
@@ -200,7 +204,7 @@ pub async fn of(loaded: &Loaded, port: &Port<'_>) -> Result<Option<Member>, Memb
             return Err(MemberError::NotJoined(dir.display().to_string()));
         }
         _ if presence.address.is_empty() => return Ok(None),
-        (stored, _) => found(loaded, stored.as_ref(), presence)?,
+        (stored, _) => found(loaded, stored.as_ref(), presence, max_initial_version)?,
     };
     Ok(Some(member))
 }
@@ -261,6 +265,7 @@ fn resume(loaded: &Loaded, node: &StoredNode, file: MemberFile, presence: Presen
         presence: Presence { disk, ..presence },
         listen,
         is_founding: false,
+        max_initial_version: None,
     }
 }
 
@@ -277,6 +282,7 @@ fn found(
     loaded: &Loaded,
     stored: Option<&StoredNode>,
     presence: Presence,
+    max_initial_version: Option<ClusterVersion>,
 ) -> Result<Member, MemberError> {
     let (cluster, node) = match stored {
         Some(stored) => (stored.cluster, stored.node),
@@ -311,6 +317,7 @@ fn found(
             ..presence
         },
         is_founding: stored.is_none(),
+        max_initial_version,
     })
 }
 
@@ -473,6 +480,7 @@ pub(super) fn admitted(
         listen: listen_addr(loaded, &presence.address),
         presence: Presence { peers, ..presence },
         is_founding: false,
+        max_initial_version: None,
     }
 }
 

@@ -98,6 +98,7 @@ impl ClusterNode {
 
     pub fn set(&self, options: &mut NodeOptions) {
         options.cluster = Some(self.member.how.clone());
+        options.max_initial_version = self.member.max_initial_version;
         options.presence = self.member.presence.clone();
         if let Some(groups) = self.member.data_groups {
             options.data_groups = groups;

@@ -12,6 +12,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use minikv_core::env::random;
+use minikv_core::node::ClusterVersion;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
@@ -38,8 +39,8 @@ pub struct Asker<'a> {
 }
 
 impl Asker<'_> {
-    /// `Err`: why there is no answer, for people.
-    pub async fn ask(&self, node: &str) -> Result<Said, String> {
+    /// Also returns the newest cluster version that the node reads. `Err`: why there is no answer, for people.
+    pub async fn ask(&self, node: &str) -> Result<(Said, ClusterVersion), String> {
         match tokio::time::timeout(TIMEOUT, self.exchange(node)).await {
             Ok(Ok(said)) => Ok(said),
             Ok(Err(why)) => Err(format!("{node}: {why}")),
@@ -47,7 +48,7 @@ impl Asker<'_> {
         }
     }
 
-    async fn exchange(&self, node: &str) -> Result<Said, String> {
+    async fn exchange(&self, node: &str) -> Result<(Said, ClusterVersion), String> {
         let mut question = [0; 32];
         random::fill(&mut question);
         let question = hex(&question);
@@ -67,8 +68,9 @@ impl Asker<'_> {
         match status {
             StatusCode::OK => {
                 let said = serde_json::from_slice(&body).ok();
-                let said = said.and_then(|Introduced { sealed }| {
-                    sealed::open(self.secret_key.expose(), &question, &sealed)
+                let said = said.and_then(|reply: Introduced| {
+                    let said = sealed::open(self.secret_key.expose(), &question, &reply.sealed)?;
+                    Some((said, reply.reads()))
                 });
                 said.ok_or_else(|| "it has other root credentials, or is no node".to_owned())
             }

@@ -27,6 +27,7 @@ use axum::body::Body;
 use futures::future::join_all;
 use http::{Method, Request, Response, StatusCode};
 use minikv_core::env::random;
+use minikv_core::node::ClusterVersion;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 
@@ -132,6 +133,16 @@ fn decide(this: u64, address: &str, said: &[Result<Said, String>]) -> Result<Met
 
 /// Waits until the nodes of the list are a cluster, or may become one.
 pub async fn meet(config: &Config, address: &str, port: &Port<'_>) -> Result<Met, InitialError> {
+    let (met, _) = meet_with_version(config, address, port).await?;
+    Ok(met)
+}
+
+/// As `meet`. Also returns the newest cluster version that all responding nodes read.
+pub(super) async fn meet_with_version(
+    config: &Config,
+    address: &str,
+    port: &Port<'_>,
+) -> Result<(Met, Option<ClusterVersion>), InitialError> {
     let keys = config
         .root_access_key
         .as_ref()
@@ -170,9 +181,12 @@ pub async fn meet(config: &Config, address: &str, port: &Port<'_>) -> Result<Met
     };
     let mut told = String::new();
     let met = loop {
-        let said = join_all(nodes.iter().map(|node| asker.ask(node))).await;
+        let replies = join_all(nodes.iter().map(|node| asker.ask(node))).await;
+        let version = replies.iter().flatten().map(|(_, reads)| *reads).min();
+        let said = replies.into_iter().map(|reply| reply.map(|(said, _)| said));
+        let said: Vec<_> = said.collect();
         match decide(this, address, &said) {
-            Ok(met) => break met,
+            Ok(met) => break (met, version),
             Err(why) if why == told => {}
             Err(why) => {
                 tracing::info!(why, "waiting for the other nodes of initial-nodes");
@@ -229,7 +243,7 @@ impl Answering {
             seal(self.secret.expose(), &question, &Said::Empty(self.this))
         });
         match sealed {
-            Some(sealed) => crate::http::answer(&Introduced { sealed }),
+            Some(sealed) => crate::http::answer(&Introduced::new(sealed)),
             None => {
                 let why = "The question cannot be read.";
                 refusal("InvalidRequest", StatusCode::BAD_REQUEST, why).map(Body::new)
