@@ -135,6 +135,10 @@ impl Server {
         S3::new(self.s3_addr, ACCESS_KEY, SECRET_KEY)
     }
 
+    pub fn s3_addr(&self) -> SocketAddr {
+        self.s3_addr
+    }
+
     pub fn http_addr(&self) -> SocketAddr {
         self.http_addr
     }

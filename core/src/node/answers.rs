@@ -38,6 +38,8 @@ pub(super) trait NodeService: Send + Sync {
         &self,
         asked: peer::Versions,
     ) -> BoxFuture<'_, Result<peer::VersionsAre, HostError>>;
+    /// The state of this node's disk and members, for `cluster status`.
+    fn report(&self) -> Result<peer::NodeReport, HostError>;
     /// Admits a node to the cluster.
     fn admit(&self, node: row::Node) -> BoxFuture<'_, Result<peer::Joined, HostError>>;
     /// Tells what this node has of each group, after a majority was lost.
@@ -151,6 +153,9 @@ impl Inner {
             (ask::What::Versions(asked), Some(service)) => {
                 let versions = service.versions(asked).await;
                 return versions.map_or_else(failed, reply::What::Versions);
+            }
+            (ask::What::Report(_), Some(service)) => {
+                return service.report().map_or_else(failed, reply::What::Report);
             }
             (ask::What::Survey(asked), Some(service)) => {
                 let surveyed = service.survey(asked).await;

@@ -209,6 +209,7 @@ fn serves_clients(group: GroupId, what: &ask::What) -> bool {
     use ask::What;
     match what {
         What::Directory(_)
+        | What::Report(_)
         | What::Touch(_)
         | What::StoreFrame(_)
         | What::FetchFrame(_)

@@ -73,8 +73,8 @@ pub use audit::GroupSessions;
 pub use background::ScrubCounts;
 pub use boot::identity::{StoredNode, stored_node};
 pub use cluster::{
-    ClusterError, ClusterNode, Handover, Move, Rebalance, RecoveredGroup, RecoveryPlan,
-    RecoveryRefused, VersionStatus,
+    ClusterError, ClusterNode, DiskOverview, GroupOverview, Handover, Move, NodeOverview, Overview,
+    Rebalance, RecoveredGroup, RecoveryPlan, RecoveryRefused, VersionStatus,
 };
 pub use gateways::{Gateway, GatewayTokens};
 pub use minikv_proto::row::{MemberRole, NodeState};

@@ -381,7 +381,7 @@ fn lane_of(what: &ask::What) -> Lane {
     use ask::What;
     match what {
         What::Vote(_) | What::PreVote(_) | What::Transfer(_) => Lane::Urgent,
-        What::Boot(_) | What::Greet(_) => Lane::Urgent,
+        What::Boot(_) | What::Greet(_) | What::Report(_) => Lane::Urgent,
         What::Append(append) if append.entries.is_empty() => Lane::Urgent,
         What::StoreFrame(_) | What::FetchFrame(_) | What::FetchPayload(_) => Lane::Bulk,
         What::Piece(_) | What::Payloads(_) => Lane::Bulk,

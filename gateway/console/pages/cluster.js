@@ -5,9 +5,9 @@ import { Refused, ask } from "../lib/api.js";
 import { bytes, counted, duration, number } from "../lib/format.js";
 import { Bar, Code, Failure, Head, Loading, Tag, useLoad, useRepeat } from "../lib/ui.js";
 
-/** @typedef {{ id: number, state: string, zone: string, address: string, connected: boolean, trouble?: string, clock_error_ms?: number, groups: number[] }} Node */
-/** @typedef {{ id: number, leader?: number, placed: number[], members: Record<string, string>, settled: boolean, missing_copies: Record<string, number> }} Group */
-/** @typedef {{ this: number, nodes: Node[], groups: Group[], copies: number, replicas: number, waiting: string[] }} Cluster */
+/** @typedef {{ id: number, state: string, zone: string, address: string, up: boolean, disk?: { used_bytes: number, free_bytes: number }, disk_full: boolean, trouble?: string, clock_error_ms?: number, groups: number[] }} Node */
+/** @typedef {{ id: number, leader?: number, quorum: boolean, placed: number[], members: Record<string, string>, settled: boolean, missing_copies: Record<string, number> }} Group */
+/** @typedef {{ this: number, quorum: boolean, nodes: Node[], groups: Group[], copies: number, replicas: number, waiting: string[] }} Cluster */
 
 /** @returns {Promise<{ status: any, cluster: Cluster | null }>} */
 async function load() {
@@ -71,9 +71,11 @@ function Nodes({ cluster }) {
       .map((node) => {
         const leads = cluster.groups.filter(({ leader }) => leader === node.id).length;
         return html`<li class="card" key=${node.id}>
-          <h2>Node ${node.id} <${Tag} text=${node.connected ? node.state : "away"} kind=${node.connected ? (node.state === "active" ? "good" : "") : "bad"} /></h2>
+          <h2>Node ${node.id} <${Tag} text=${node.up ? node.state : "down"} kind=${node.up ? (node.state === "active" ? "good" : "") : "bad"} /></h2>
           <p class="soft">${node.address}${node.id === cluster.this ? " · you are here" : ""}</p>
           <p>${counted(node.groups.length, "group")}, leads ${leads}</p>
+          ${node.disk && html`<p>${bytes(node.disk.used_bytes)} used, ${bytes(node.disk.free_bytes)} free</p>`}
+          ${node.disk_full && html`<p class="refused">Disk full</p>`}
           ${node.trouble && html`<p class="refused">${node.trouble}</p>`}
           ${node.clock_error_ms && html`<p class="refused">Its clock is ${duration(Math.abs(node.clock_error_ms) / 1000)} off.</p>`}
         </li>`;
@@ -106,13 +108,21 @@ function Own({ status, alone }) {
   </section>`;
 }
 
+/** @param {Cluster} cluster */
+function summary({ nodes, groups, quorum, copies }) {
+  const present = nodes.filter(({ state }) => state !== "gone");
+  const down = present.filter(({ up }) => !up).length;
+  if (down === 0) return `${counted(present.length, "node")}, ${counted(copies, "copy", "copies")} of everything`;
+  const available = quorum && groups.every((group) => group.quorum);
+  return `${down} of ${counted(present.length, "node")} down. ${available ? "The cluster is still available." : "Some or all data is unavailable."}`;
+}
+
 /** @param {import("../app.js").PageProps} _props */
 export function Page(_props) {
   const { data, error, reload } = useLoad(load, []);
   useRepeat(reload, 2000);
   const cluster = data?.cluster;
-  const away = cluster?.nodes.filter(({ state, connected }) => state !== "gone" && !connected).length ?? 0;
-  const about = cluster && (away ? `${counted(away, "node")} away. The others go on.` : `${counted(cluster.nodes.filter(({ state }) => state !== "gone").length, "node")}, ${counted(cluster.copies, "copy", "copies")} of everything`);
+  const about = cluster && summary(cluster);
   return html`<${Head} title="Cluster" about=${about} />
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
     ${cluster &&

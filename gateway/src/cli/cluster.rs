@@ -1,21 +1,19 @@
 //! `minikv cluster`: the nodes of a cluster.
 
-use std::collections::BTreeMap;
-
 use clap::{Args, Subcommand};
-use comfy_table::{Table, presets};
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::client::{Call, Client};
+use super::cluster_status;
 use super::exit::{Exit, Failure};
 use super::output::Output;
 use super::recover_cluster as recover;
 use super::target::{Prefer, Target, TargetArgs};
 use super::token::{self, TokenArgs};
 use crate::config::Environment;
-use crate::http::cluster::{ClusterStatus, Invitation, clock_error};
+use crate::http::cluster::{ClusterStatus, Invitation};
 use crate::serve::cluster::address::parse_node;
 
 #[derive(Args, Debug)]
@@ -31,7 +29,7 @@ enum What {
         after_help = "Examples:\n  minikv cluster token\n  minikv cluster token --role gateway\n  minikv cluster token --list          those for gateways\n  minikv cluster token --revoke 2      gateways that joined with it stop\n  minikv server --join $(minikv cluster token --json | jq -r '.token + \"@\" + .address')"
     )]
     Token(TokenArgs),
-    /// Show the nodes, and where the groups lie
+    /// Show which nodes are up, their disk usage, and the leader and members of each group
     #[command(
         after_help = "Examples:\n  minikv cluster status\n  minikv cluster status --json | jq .nodes"
     )]
@@ -73,7 +71,7 @@ enum What {
     Recover(recover::RecoverArgs),
     /// After all nodes run a newer minikv: let them write what the older one cannot read
     #[command(
-        after_help = "Examples:\n  minikv cluster upgrade\n\nIt happens by itself a day after the last node was upgraded. Until then the older minikv may return."
+        after_help = "Examples:\n  minikv cluster upgrade\n\nA cluster does this automatically a day after its last node was upgraded; a single node does not. Until then you can roll back to the older minikv."
     )]
     Upgrade {
         #[command(flatten)]
@@ -116,7 +114,12 @@ pub async fn run(args: ClusterArgs, output: Output) -> Result<(), Failure> {
         What::Token(args) => token::run(args, output).await,
         What::Status { target } => {
             let status = status(&target).await?;
-            output.answer(|| text(&status), || json!(status))
+            output.answer(|| cluster_status::text(&status), || json!(status))?;
+            if status.quorum {
+                Ok(())
+            } else {
+                Err(cluster_status::no_quorum())
+            }
         }
         What::Upgrade { target } => {
             let call = Call::new(Method::POST).path(&format!("{PATH}/upgrade"));
@@ -148,94 +151,11 @@ async fn change(args: NodeArgs, what: &str, force: bool, output: Output) -> Resu
     }
     let json = ask(&args.target, call).await?;
     let text = match what {
-        "drain" => format!("node {node} is drained; minikv cluster status shows when it is empty"),
+        "drain" => {
+            format!("draining node {node}; minikv cluster status shows when it can be removed")
+        }
         "undrain" => format!("node {node} keeps its data"),
-        _ => format!("node {node} is no part of the cluster any more"),
+        _ => format!("removed node {node} from the cluster"),
     };
     output.answer(|| text, || json)
-}
-
-fn text(status: &ClusterStatus) -> String {
-    let mut nodes = Table::new();
-    nodes.load_style(presets::NOTHING);
-    nodes.set_header(["node", "state", "address", "zone", "groups", ""]);
-    for node in status.nodes.iter().filter(|node| node.state != "gone") {
-        let mut notes = vec![match (node.id == status.this, node.connected) {
-            (true, _) => "answers".to_owned(),
-            (false, true) => String::new(),
-            (false, false) => {
-                let why = node.trouble.as_deref().unwrap_or("not connected");
-                format!("UNREACHABLE: {why}")
-            }
-        }];
-        notes.extend(node.clock_error_ms.map(|error| {
-            let how = clock_error(error);
-            format!("its CLOCK is {how}: let NTP set it")
-        }));
-        notes.retain(|note| !note.is_empty());
-        nodes.add_row([
-            node.id.to_string(),
-            node.state.clone(),
-            node.address.clone(),
-            node.zone.clone(),
-            node.groups.len().to_string(),
-            notes.join(", "),
-        ]);
-    }
-    // They hold no groups, and come and go.
-    for gateway in &status.gateways {
-        let token = format!("joined with token {}", gateway.token);
-        nodes.add_row(["gateway", "active", &gateway.address, "", "", &token]);
-    }
-    let mut groups = Table::new();
-    groups.load_style(presets::NOTHING);
-    groups.set_header(["group", "leader", "nodes", ""]);
-    let list = |nodes: &mut dyn Iterator<Item = u64>| {
-        let nodes: Vec<String> = nodes.map(|node| node.to_string()).collect();
-        nodes.join(" ")
-    };
-    let fetched = |missing: &BTreeMap<u64, u64>| {
-        let missing = missing.iter();
-        let nodes: Vec<String> = missing
-            .map(|(node, pieces)| format!("node {node} fetches {pieces}"))
-            .collect();
-        nodes.join(", ")
-    };
-    for group in &status.groups {
-        let held = list(&mut group.members.keys().copied());
-        let placed = list(&mut group.placed.iter().copied());
-        let is_moving = !held.is_empty() && !group.settled;
-        groups.add_row([
-            group.id.to_string(),
-            group
-                .leader
-                .map_or_else(|| "?".to_owned(), |leader| leader.to_string()),
-            if held.is_empty() {
-                placed.clone()
-            } else {
-                held
-            },
-            match &group.missing_copies_unknown {
-                Some(why) => format!("this node does not know which copies are missing: {why}"),
-                None if is_moving => format!("moves to {placed}"),
-                None => fetched(&group.missing_copies),
-            },
-        ]);
-    }
-    let waiting = status.waiting.iter();
-    let waiting: String = waiting.map(|line| format!("waits  {line}\n")).collect();
-    format!("{nodes}\n\n{groups}\n{waiting}{}", copies(status))
-}
-
-/// What more nodes would bring.
-fn copies(status: &ClusterStatus) -> &'static str {
-    match (status.copies, status.replicas) {
-        (1, _) => {
-            "Every object has one copy. With three nodes, each has three and any node may fail.\n"
-        }
-        (3, 5) => {
-            "Every object has three copies, and any node may fail. With five nodes, each has five and any two may fail.\n"
-        }
-        _ => "",
-    }
 }

@@ -154,7 +154,10 @@ impl DevNode {
 
     async fn serves(&self) -> bool {
         let is_here = matches!(credentials::read(&self.dir), Ok(Some(file)) if file.http_endpoint.ends_with(&self.address(1)));
-        is_here && cluster::status(&self.target()).await.is_ok()
+        is_here
+            && cluster::status(&self.target())
+                .await
+                .is_ok_and(|status| status.quorum)
     }
 
     fn stop(&mut self) {

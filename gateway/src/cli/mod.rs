@@ -17,6 +17,7 @@ mod backup;
 mod bucket;
 mod client_config;
 mod cluster;
+mod cluster_status;
 mod completion;
 mod config;
 mod credentials;

@@ -2,19 +2,19 @@
 //!
 //! Always true: fields are added, and never renamed or removed. The test `names` keeps those that one node answers.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use futures::future::BoxFuture;
-use minikv_core::node::{ClusterError, ClusterNode, ClusterVersion, MemberRole, Node, NodeState};
+use minikv_core::node::{ClusterError, ClusterVersion};
 use minikv_net::Network;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::gateways::{GatewayDesk, GatewayLine};
+pub use super::cluster_status::{ClusterStatus, GroupLine, NodeLine};
+use super::gateways::GatewayDesk;
 use super::wire::{Json, Path, Query};
 use super::{HttpState, answer, refusal};
 
@@ -35,63 +35,6 @@ pub struct ClusterView {
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ClusterStatus {
-    /// The node that answers.
-    pub this: u64,
-    pub nodes: Vec<NodeLine>,
-    /// Those that are there.
-    #[serde(default)]
-    pub gateways: Vec<GatewayLine>,
-    pub groups: Vec<GroupLine>,
-    /// Copies that everything has or is about to get.
-    pub copies: usize,
-    /// Copies of everything, once there are as many nodes.
-    pub replicas: usize,
-    /// What changes of members wait for, in words; of groups that the answering node leads.
-    pub waiting: Vec<String>,
-}
-
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct NodeLine {
-    pub id: u64,
-    /// `active`, `joining`, `draining` or `gone`.
-    pub state: String,
-    pub zone: String,
-    pub weight: u32,
-    pub address: String,
-    /// As the answering node sees it.
-    pub connected: bool,
-    /// Why not.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<String>,
-    /// Milliseconds by which its clock is ahead of those of the majority, if it is more than a minute off.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub clock_error_ms: Option<i64>,
-    /// Groups that are to lie on it.
-    pub groups: Vec<u16>,
-}
-
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct GroupLine {
-    pub id: u16,
-    /// Absent: the answering node does not know.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub leader: Option<u64>,
-    /// The nodes on which it is to lie.
-    pub placed: Vec<u64>,
-    /// The nodes that hold it, each with its role. Empty: the answering node holds no member of it.
-    pub members: BTreeMap<u64, String>,
-    /// It lies where it is to lie: all those nodes vote, and no others.
-    pub settled: bool,
-    /// Nodes that still have to fetch pieces of large objects, each with how many.
-    #[serde(default)]
-    pub missing_copies: BTreeMap<u64, u64>,
-    /// Why the answering node does not know which copies are missing.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub missing_copies_unknown: Option<String>,
-}
-
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Invitation {
     pub cluster: String,
     pub token: String,
@@ -100,92 +43,6 @@ pub struct Invitation {
 
 const ALONE: &str = "this server runs alone. Restart it once with --advertise-addr HOST:9002, the address at which other machines \
                      reach it; its data stays as it is";
-
-fn state_word(state: NodeState) -> &'static str {
-    match state {
-        NodeState::Active => "active",
-        NodeState::Joining => "joining",
-        NodeState::Draining => "draining",
-        NodeState::Gone => "gone",
-    }
-}
-
-fn role_word(role: MemberRole) -> &'static str {
-    match role {
-        MemberRole::Learner => "learner",
-        _ => "voter",
-    }
-}
-
-impl ClusterStatus {
-    fn of(node: &Node, network: &Network, nodes: Vec<ClusterNode>) -> ClusterStatus {
-        let this = node.id();
-        let addresses: BTreeMap<u64, String> = node.addresses().into_iter().collect();
-        let links = network.links();
-        let members = node.members();
-        let (leaders, voters) = (node.leaders(), node.settled_voters());
-        let clock_errors = node.clock_errors();
-        let gone = nodes.iter().filter(|node| node.state == NodeState::Gone);
-        let removed: BTreeSet<u64> = gone.map(|node| node.id).collect();
-        let mut missing = node.missing_copies();
-        let mut placed: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
-        for node in &nodes {
-            for group in &node.groups {
-                placed.entry(*group).or_default().push(node.id);
-            }
-        }
-        let line = |node: ClusterNode| {
-            let link = links.iter().find(|link| link.node == node.id);
-            let connected = node.id == this || link.is_some_and(|link| link.connected);
-            NodeLine {
-                id: node.id,
-                state: state_word(node.state).to_owned(),
-                zone: node.zone,
-                weight: node.weight,
-                address: addresses.get(&node.id).cloned().unwrap_or_default(),
-                connected,
-                trouble: link
-                    .filter(|_| !connected)
-                    .and_then(|link| link.error.clone()),
-                clock_error_ms: clock_errors.get(&node.id).copied(),
-                groups: node.groups,
-            }
-        };
-        let group = |(id, placed): (u16, Vec<u64>)| {
-            let (missing_copies, missing_copies_unknown) = match missing.remove(&id) {
-                Some(Ok(missing)) => (missing, None),
-                Some(Err(error)) => (BTreeMap::new(), Some(error.to_string())),
-                None => Default::default(),
-            };
-            GroupLine {
-                id,
-                missing_copies,
-                missing_copies_unknown,
-                leader: leaders.get(&id).copied(),
-                // The place of a removed node is free until another one takes it.
-                settled: voters.get(&id) == Some(&placed)
-                    && placed.iter().all(|node| !removed.contains(node)),
-                placed,
-                members: members
-                    .get(&id)
-                    .into_iter()
-                    .flatten()
-                    .map(|(node, role)| (*node, role_word(*role).to_owned()))
-                    .collect(),
-            }
-        };
-        let copies = placed.values().map(Vec::len).min();
-        ClusterStatus {
-            this,
-            copies: copies.unwrap_or_default(),
-            replicas: node.wanted_replicas(),
-            groups: placed.into_iter().map(group).collect(),
-            nodes: nodes.into_iter().map(line).collect(),
-            gateways: GatewayLine::all(node),
-            waiting: node.waiting_changes(),
-        }
-    }
-}
 
 /// How a clock is off that is so many milliseconds ahead of the others.
 pub fn clock_error(ahead_ms: i64) -> String {
@@ -218,8 +75,8 @@ pub async fn status(State(state): State<Arc<HttpState>>) -> Response {
         return alone();
     };
     let node = state.probes.node();
-    match node.cluster().await {
-        Ok(nodes) => answer(&ClusterStatus::of(node, &cluster.network, nodes)),
+    match node.overview().await {
+        Ok(overview) => answer(&ClusterStatus::of(node, &cluster.network.links(), overview)),
         Err(error) => refused(&error.into()),
     }
 }

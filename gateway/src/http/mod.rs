@@ -23,6 +23,7 @@ pub mod body;
 pub mod buckets;
 pub mod classic_metrics;
 pub mod cluster;
+pub mod cluster_status;
 pub mod cluster_version;
 pub mod console;
 pub mod demo;

@@ -27,6 +27,7 @@ mod partitions;
 mod receiver;
 mod recover;
 mod slow_disks;
+mod status;
 mod upgrade;
 mod world;
 

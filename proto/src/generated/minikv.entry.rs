@@ -586,12 +586,15 @@ pub mod expire {
         Upload(::prost::bytes::Bytes),
     }
 }
-/// From now on a data group keeps what happens to its keys. Asked again, only the limit changes.
+/// From now on a data group keeps what happens to its keys. If it already does, only these settings change.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeepChanges {
     /// At least so many changes are kept.
     #[prost(uint64, tag = "1")]
     pub limit: u64,
+    /// Sets `Feed.records_uncovered`. False leaves it as it is. Needs cluster version 6.
+    #[prost(bool, tag = "2")]
+    pub record_uncovered: bool,
 }
 /// Gives the newest version of a key another time to live, counted anew. It stays the same version.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

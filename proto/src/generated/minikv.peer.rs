@@ -36,7 +36,7 @@ pub struct Ask {
     pub within_ms: u64,
     #[prost(
         oneof = "ask::What",
-        tags = "2, 3, 4, 5, 6, 7, 20, 21, 22, 23, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52"
+        tags = "2, 3, 4, 5, 6, 7, 20, 21, 22, 23, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 54"
     )]
     pub what: ::core::option::Option<ask::What>,
 }
@@ -108,13 +108,16 @@ pub mod ask {
         /// To the node, not to a group.
         #[prost(message, tag = "52")]
         Backup(super::super::backup::Ask),
+        /// To the node, not to a group.
+        #[prost(message, tag = "54")]
+        Report(super::Report),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Reply {
     #[prost(
         oneof = "reply::What",
-        tags = "2, 3, 5, 6, 7, 20, 21, 23, 15, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53"
+        tags = "2, 3, 5, 6, 7, 20, 21, 23, 15, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54"
     )]
     pub what: ::core::option::Option<reply::What>,
 }
@@ -180,6 +183,8 @@ pub mod reply {
         Backup(super::super::backup::Answer),
         #[prost(message, tag = "53")]
         CheckpointGone(super::CheckpointGone),
+        #[prost(message, tag = "54")]
+        Report(super::NodeReport),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -866,6 +871,66 @@ pub struct GroupPlacement {
     pub group: u32,
     #[prost(message, optional, tag = "2")]
     pub placement: ::core::option::Option<super::row::Placement>,
+}
+/// Requests the state of the node's disk and of its group members. Changes nothing, and needs no majority.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Report {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeReport {
+    /// The newest cluster version that the node reads.
+    #[prost(uint32, tag = "1")]
+    pub newest_version: u32,
+    /// Of the file system of the data directory. Capacity 0: it could not be read.
+    #[prost(uint64, tag = "2")]
+    pub capacity_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub free_bytes: u64,
+    /// The node rejects new data.
+    #[prost(bool, tag = "4")]
+    pub disk_full: bool,
+    /// Its fsyncs do not finish.
+    #[prost(bool, tag = "5")]
+    pub disk_stalled: bool,
+    #[prost(message, repeated, tag = "6")]
+    pub groups: ::prost::alloc::vec::Vec<MemberReport>,
+}
+/// A group, as one of its members sees it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MemberReport {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// 0: unknown.
+    #[prost(uint64, tag = "3")]
+    pub leader: u64,
+    #[prost(uint64, tag = "4")]
+    pub applied: u64,
+    /// Every node that the group's rows or its Raft membership name.
+    #[prost(message, repeated, tag = "5")]
+    pub members: ::prost::alloc::vec::Vec<super::row::Member>,
+    /// The voters. Empty while the membership changes.
+    #[prost(uint64, repeated, tag = "6")]
+    pub settled_voters: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, repeated, tag = "7")]
+    pub missing_copies: ::prost::alloc::vec::Vec<MissingCopies>,
+    /// Why `missing_copies` could not be read.
+    #[prost(string, optional, tag = "8")]
+    pub missing_copies_unknown: ::core::option::Option<::prost::alloc::string::String>,
+    /// On the leader: what a membership change waits for.
+    #[prost(string, optional, tag = "9")]
+    pub waits_for: ::core::option::Option<::prost::alloc::string::String>,
+    /// Why this member does not serve.
+    #[prost(string, optional, tag = "10")]
+    pub trouble: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MissingCopies {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// Runs of chunks that the node still has to fetch.
+    #[prost(uint64, tag = "2")]
+    pub runs: u64,
 }
 /// An operator says that these nodes are lost. What does the receiver have of each group, and does it hear any of those nodes?
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -448,6 +448,9 @@ pub struct Feed {
     /// At least so many of them are kept.
     #[prost(uint64, tag = "4")]
     pub limit: u64,
+    /// New changes have `Change.uncovered`. Never cleared.
+    #[prost(bool, tag = "5")]
+    pub records_uncovered: bool,
 }
 /// Row `change`: what an entry did to a key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -484,6 +487,9 @@ pub struct Change {
     /// When, by the leader's clock.
     #[prost(uint64, tag = "12")]
     pub time_ms: u64,
+    /// What `after` is, if it differs from `before` after a removal. Only with `Feed.records_uncovered`.
+    #[prost(enumeration = "Uncovered", tag = "13")]
+    pub uncovered: i32,
 }
 /// Not a row, but part of the token that a reader keeps: the next change of a group that it has not seen.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -916,6 +922,37 @@ impl MemberRole {
             "LEARNER" => Some(Self::Learner),
             "ADMITTED" => Some(Self::Admitted),
             "RETIRING" => Some(Self::Retiring),
+            _ => None,
+        }
+    }
+}
+/// The older version that became the newest one of its key when the newest was removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Uncovered {
+    /// There is none, or the feed did not record it.
+    Unspecified = 0,
+    Object = 1,
+    Marker = 2,
+}
+impl Uncovered {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "UNCOVERED_UNSPECIFIED",
+            Self::Object => "UNCOVERED_OBJECT",
+            Self::Marker => "UNCOVERED_MARKER",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "UNCOVERED_UNSPECIFIED" => Some(Self::Unspecified),
+            "UNCOVERED_OBJECT" => Some(Self::Object),
+            "UNCOVERED_MARKER" => Some(Self::Marker),
             _ => None,
         }
     }

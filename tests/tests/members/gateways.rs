@@ -15,13 +15,13 @@ use minikv_tests::cluster::objects::{content, put_bytes};
 
 use crate::world::{VALUES, World, get, key_of, until};
 
-struct Gateway {
-    node: Arc<Node>,
-    scope: Scope,
+pub struct Gateway {
+    pub node: Arc<Node>,
+    pub scope: Scope,
 }
 
 impl Gateway {
-    async fn start(world: &World, token: u32) -> Gateway {
+    pub async fn start(world: &World, token: u32) -> Gateway {
         let this = NodeId::of_gateway(token, &[5; 32]).0;
         let env = Env {
             disk: Arc::new(MemoryDisk::default()),
@@ -78,7 +78,7 @@ impl Gateway {
 }
 
 /// The server does this in every run of a node.
-fn allow(world: &World, node: u64, valid: &[u32]) {
+pub fn allow(world: &World, node: u64, valid: &[u32]) {
     let valid = valid.iter().copied().collect();
     let tokens = GatewayTokens { valid, next: 3 };
     world.node(node).set_gateway_tokens(tokens);

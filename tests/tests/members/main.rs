@@ -14,6 +14,7 @@ mod moving;
 mod reads;
 mod remote_groups;
 mod retries;
+mod status;
 mod transactions;
 mod upgrades;
 

@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::hosted_file::{HostedGroups, Hosting, LogEnd};
-use super::{HostError, group_data, recover, upgrade};
+use super::{HostError, group_data, recover, report, upgrade};
 use crate::env::clock;
 use crate::env::task::{self, JoinHandle};
 use crate::group::checkpoint::Pressure;
@@ -496,6 +496,11 @@ impl NodeService for Weak<GroupHost> {
             let newest = upgrade::keep(&host, ClusterVersion(asked.keep)).await?;
             Ok(peer::VersionsAre { newest: newest.0 })
         })
+    }
+
+    fn report(&self) -> Result<peer::NodeReport, HostError> {
+        let host = self.upgrade().ok_or(HostError::Stopping)?;
+        Ok(report::of_this_node(&host))
     }
 
     fn admit(&self, node: row::Node) -> BoxFuture<'_, Result<peer::Joined, HostError>> {

@@ -8,6 +8,7 @@
 //!   hosting             members of groups come to this node and leave it;  hosted_file, group_data: what the disk has of them
 //!   majority            whether a majority answers
 //!   operator            what an operator asks for: list, drain, remove, upgrade
+//!   overview            the actual state of all nodes and groups;  report: what each node contributes to it
 //!   lost_majority       the nodes that are left go on without those that are lost: who leads them;  recover: how
 //!   rebalance           who leads, and where groups lie, evenly over the nodes
 //!   upgrade             raising the cluster version, after which older builds are refused
@@ -25,13 +26,16 @@ pub(crate) mod joining;
 mod lost_majority;
 pub(crate) mod majority;
 mod operator;
+mod overview;
 mod rebalance;
 pub(crate) mod recover;
 pub(super) mod replicas;
+mod report;
 pub(crate) mod upgrade;
 
 pub(crate) use host_error::HostError;
 pub use lost_majority::{RecoveredGroup, RecoveryPlan, RecoveryRefused};
 pub use operator::{ClusterError, ClusterNode};
+pub use overview::{DiskOverview, GroupOverview, NodeOverview, Overview};
 pub use rebalance::{Handover, Move, Rebalance};
 pub use upgrade::VersionStatus;

@@ -40,6 +40,24 @@ pub struct ClusterNode {
     pub groups: Vec<u16>,
 }
 
+impl ClusterNode {
+    pub(super) fn all(known: &ClusterState) -> Vec<ClusterNode> {
+        let groups_of = |node: u64| {
+            let placed = known.placements.iter();
+            let here = placed.filter(|(_, placed)| placed.nodes.contains(&node));
+            here.map(|(group, _)| group.0).collect()
+        };
+        let nodes = known.nodes.values().map(|node| ClusterNode {
+            id: node.id,
+            state: node_state(node),
+            zone: node.zone.clone(),
+            weight: node.weight,
+            groups: groups_of(node.id),
+        });
+        nodes.collect()
+    }
+}
+
 /// Why the cluster was not changed. Each message says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
@@ -122,20 +140,7 @@ fn enough_without(known: &ClusterState, node: u64) -> Result<(), ClusterError> {
 impl Node {
     /// The nodes of the cluster.
     pub async fn cluster(&self) -> Result<Vec<ClusterNode>, KvError> {
-        let known = self.directory_now().await?;
-        let groups_of = |node: u64| {
-            let placed = known.placements.iter();
-            let here = placed.filter(|(_, placed)| placed.nodes.contains(&node));
-            here.map(|(group, _)| group.0).collect()
-        };
-        let nodes = known.nodes.values().map(|node| ClusterNode {
-            id: node.id,
-            state: node_state(node),
-            zone: node.zone.clone(),
-            weight: node.weight,
-            groups: groups_of(node.id),
-        });
-        Ok(nodes.collect())
+        Ok(ClusterNode::all(&self.directory_now().await?))
     }
 
     /// Moves all groups of a node to others. The node serves meanwhile. Returns when that is decided, not when it is done.

@@ -347,7 +347,9 @@ async fn change_directory(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<
         let removed = change_state(&host.router, *node, NodeState::Gone, true).await;
         removed.map_err(failed)?;
     }
-    upgrade::raise(host).await.map_err(failed)?;
+    // Only as far as recovery needs: the survivors may be in the middle of a rolling upgrade.
+    let needed = needed_by(&Body::GiveUpNodes(wire::GiveUpNodes::default()));
+    upgrade::raise(host, Some(needed)).await.map_err(failed)?;
     let directory = host.router.directory()?;
     let known = directory.query(ClusterState::read).await?;
     for one in &plan.groups {

@@ -229,6 +229,10 @@ pub(crate) async fn raise(
 ) -> Result<ClusterVersion, ClusterError> {
     for _ in 0..MAX_TRIES {
         let (known, nodes) = read(host).await?;
+        if limit.is_some_and(|limit| limit <= known.version()) {
+            host.router.cluster_cache.learn_version(known.version());
+            return Ok(known.version());
+        }
         let all = versions_of(host, &nodes, ClusterVersion(0)).await?;
         let newest = all.iter().map(|(_, version)| *version).max();
         let Some((oldest, to)) = all.into_iter().min_by_key(|(_, version)| *version) else {
@@ -242,9 +246,6 @@ pub(crate) async fn raise(
             };
         }
         let to = limit.map_or(to, |limit| to.min(limit));
-        if to <= known.version() {
-            return Ok(known.version());
-        }
         let next = row::ClusterVersion {
             next: to.0,
             ..known.row

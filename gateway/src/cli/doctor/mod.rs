@@ -4,6 +4,7 @@
 //! * each finding stands for itself: one that fails stops no other;
 //! * what a check has written is gone afterwards.
 
+mod cluster;
 mod machine;
 mod server;
 
@@ -100,6 +101,7 @@ pub async fn run(args: DoctorArgs, output: Output) -> Result<(), Failure> {
         findings.extend(machine::look(&target.data_dir));
     }
     findings.extend(server::look(&target).await);
+    findings.extend(cluster::look(&target).await);
     let fail = findings
         .iter()
         .filter(|finding| finding.verdict == Verdict::Fails);

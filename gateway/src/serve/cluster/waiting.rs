@@ -2,7 +2,7 @@
 //!
 //! Always true:
 //! * probes tell the truth meanwhile: the process lives, and is not ready;
-//! * of all commands only `minikv cluster recover` is answered, which is for this state. Group 0 cannot say whose keys are right, so
+//! * of all commands only `minikv cluster status` and `minikv cluster recover` are answered. Group 0 cannot say whose keys are right, so
 //!   the root keys count that this node was given, or has seen at its last start.
 
 use std::io;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use http::{Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use minikv_core::kv::{Credentials, KvError};
 use tokio::net::TcpListener;
 
@@ -20,6 +20,7 @@ use crate::auth::principal::Principal;
 use crate::config::Config;
 use crate::http::access::{self, Gate};
 use crate::http::bearer::Tokens;
+use crate::http::cluster::ClusterStatus;
 use crate::http::health::Probes;
 use crate::http::recover;
 use crate::s3::error::refusal;
@@ -62,19 +63,35 @@ impl Handler for Waiting {
                 Err(refused) => refused,
             };
         }
+        if let Some(gate) = &self.gate
+            && (request.method(), request.uri().path()) == (&Method::GET, "/admin/v1/cluster")
+        {
+            if let Err(refused) = access::admit(gate, request.map(Body::new)).await {
+                return refused;
+            }
+            let node = self.probes.node();
+            return match node.overview().await {
+                Ok(overview) if !overview.quorum => {
+                    crate::http::answer(&ClusterStatus::of(node, &[], overview))
+                }
+                // With a quorum the real server takes over in a moment. Until then this node must not look ready.
+                _ => unavailable(),
+            };
+        }
         match request.uri().path() {
             "/livez" | "/health/live" | "/minio/health/live" => text(StatusCode::OK, "ok\n".into()),
             "/readyz" | "/health/ready" | "/minio/health/ready" | "/minio/health/cluster" => {
                 let (_, words) = self.probes.ready(request.uri());
                 text(StatusCode::SERVICE_UNAVAILABLE, words)
             }
-            _ => {
-                let why = "This node waits for a majority of its cluster.";
-                let code = StatusCode::SERVICE_UNAVAILABLE;
-                refusal("ServiceUnavailable", code, why).map(Body::new)
-            }
+            _ => unavailable(),
         }
     }
+}
+
+fn unavailable() -> Response<Body> {
+    let why = "This node waits for a majority of its cluster.";
+    refusal("ServiceUnavailable", StatusCode::SERVICE_UNAVAILABLE, why).map(Body::new)
 }
 
 /// Opens to the root keys that are known without group 0. `None`: there are none.
