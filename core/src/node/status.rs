@@ -20,7 +20,6 @@ use crate::types::lifecycle::LifecycleCounts;
 #[derive(Clone, Debug)]
 pub struct NodeStatus {
     pub node_id: u64,
-    pub version: super::VersionStatus,
     /// Number of this start.
     pub boot: u64,
     pub groups: Vec<GroupStatus>,
@@ -186,7 +185,6 @@ impl Node {
         let metrics = self.metrics();
         NodeStatus {
             node_id: self.identity.node.0,
-            version: self.version_status(),
             boot: self.boot.number,
             groups,
             damage,

@@ -132,7 +132,7 @@ impl Status {
     fn of(node: NodeStatus, checks: Vec<Check>, uptime_seconds: u64) -> Status {
         Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            cluster_version: Some(node.version.into()),
+            cluster_version: None,
             // As text: JavaScript and jq round numbers above 2^53.
             node: format!("{:016x}", node.node_id),
             boot: node.boot,
@@ -187,5 +187,8 @@ impl Status {
 pub async fn status(State(state): State<Arc<HttpState>>) -> Response {
     let checks = state.probes.checks();
     let node = state.probes.node().status().await;
-    answer(&Status::of(node, checks, state.started.elapsed().as_secs()))
+    answer(&Status {
+        cluster_version: Some(state.probes.node().version_status().into()),
+        ..Status::of(node, checks, state.started.elapsed().as_secs())
+    })
 }
