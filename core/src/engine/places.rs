@@ -74,6 +74,8 @@ pub(super) struct Table {
     ledger: PlaceLedger,
     /// The ledger of the durable checkpoint.
     durable: PlaceLedger,
+    /// Items that each segment has lost since the table was opened.
+    dropped: BTreeMap<(Stream, u32), LiveBytes>,
     /// Changes so far.
     changes: u64,
 }
@@ -82,6 +84,14 @@ impl Table {
     fn find(&self, key: &PlaceKey) -> Option<Option<Place>> {
         let frozen = || self.frozen.iter().find_map(|rows| rows.get(key));
         self.newest.get(key).or_else(frozen).copied()
+    }
+
+    fn remove_place(&mut self, place: Place) {
+        self.ledger.remove(place);
+        let segment = (place.stream, place.position.segment());
+        let dropped = self.dropped.entry(segment).or_default();
+        dropped.bytes += u64::from(place.len);
+        dropped.items += 1;
     }
 
     fn bytes(&self) -> usize {
@@ -203,7 +213,7 @@ impl Places {
         let _guard = self.0.changing.lock();
         let mut table = self.0.table.write();
         table.ledger.add(place);
-        table.ledger.remove(place);
+        table.remove_place(place);
         table.changes += 1;
     }
 
@@ -246,6 +256,18 @@ impl Places {
 
     pub fn live(&self, stream: Stream, segment: u32) -> LiveBytes {
         self.0.table.read().ledger.live(stream, segment)
+    }
+
+    /// Items that a segment has lost since the table was opened.
+    pub(crate) fn dropped(&self, stream: Stream, segment: u32) -> LiveBytes {
+        let table = self.0.table.read();
+        let dropped = table.dropped.get(&(stream, segment));
+        dropped.copied().unwrap_or_default()
+    }
+
+    /// The segment was deleted.
+    pub(crate) fn forget_segment(&self, stream: Stream, segment: u32) {
+        self.0.table.write().dropped.remove(&(stream, segment));
     }
 
     /// All segments with live items, ascending.
@@ -388,7 +410,7 @@ impl Inner {
         }
         let mut table = self.table.write();
         if let Some(old) = old {
-            table.ledger.remove(old);
+            table.remove_place(old);
         }
         if let Some(new) = place {
             table.ledger.add(new);

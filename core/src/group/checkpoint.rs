@@ -6,7 +6,7 @@
 //! Always true:
 //! * while openraft runs, a checkpoint is made through its snapshot trigger only. Otherwise openraft would know of another
 //!   checkpoint than there is;
-//! * the log is purged only up to the newest durable checkpoint;
+//! * the log is purged only up to the newest durable checkpoint. Some of it is kept for members that lag, unless space is short;
 //! * commands wait when the overlays reach twice their budget, so that memory stays bounded on a slow disk.
 //!
 //! Elsewhere: how a checkpoint is written (`replica::checkpoints`, `engine`).
@@ -38,6 +38,8 @@ const STILL_OVER_DELAY: Duration = Duration::from_millis(100);
 /// openraft hears of a checkpoint a little after it is durable.
 const PURGE_ATTEMPTS: usize = 100;
 const PURGE_INTERVAL: Duration = Duration::from_millis(2);
+/// How long a leader that is short of space delays a purge for other members.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What delays the writes of all groups of a node: commands wait while too many rows wait for a checkpoint, and uploads at times
 /// for other nodes.
@@ -179,6 +181,12 @@ pub(crate) async fn make(group: &Group) -> Result<(), KvError> {
     }
     let upto = match raft.status().others {
         0 => Some(replica.checkpoint_index()),
+        // The log that is kept for members that lag may be all that compaction can reclaim.
+        _ if group.log.room().is_low() && !is_kept_for_snapshot(group) => {
+            let upto = replica.checkpoint_index();
+            wait_for_members(group, &raft, upto).await;
+            Some(upto)
+        }
         _ => keep_for_others(group).map(|upto| {
             match group.replica.outgoing_snapshots.keeps_log_from() {
                 Some(kept) if group.log.room().above_soft_mark() => upto.min(kept),
@@ -189,6 +197,24 @@ pub(crate) async fn make(group: &Group) -> Result<(), KvError> {
     match upto {
         Some(upto) if upto > 0 => purge(group, &raft, upto).await,
         _ => Ok(()),
+    }
+}
+
+/// Whether a member is receiving a snapshot and will need the log behind it, and the disk can still afford that.
+fn is_kept_for_snapshot(group: &Group) -> bool {
+    let kept = group.replica.outgoing_snapshots.keeps_log_from();
+    kept.is_some() && group.log.room().above_soft_mark()
+}
+
+/// Gives the other members a moment to receive the entries up to `index`. After the purge they would need a snapshot.
+async fn wait_for_members(group: &Group, raft: &RaftHandle, index: u64) {
+    let purged = group.log.log_state(group.id).purged;
+    if purged.map_or(0, |at| at.index) >= index {
+        return;
+    }
+    let began = clock::now();
+    while raft.has_member_behind(index) && began.elapsed() < CATCH_UP_TIMEOUT {
+        clock::sleep(PRESSURE_INTERVAL).await;
     }
 }
 

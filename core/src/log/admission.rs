@@ -106,6 +106,25 @@ impl Room {
         self.ballast_whole && self.free >= self.soft_mark
     }
 
+    /// Free bytes beyond twice the soft mark. Compaction keeps the garbage below this, so that it starts before writes are refused.
+    pub fn spare(&self) -> u64 {
+        if self.ballast_whole {
+            self.free.saturating_sub(2 * self.soft_mark)
+        } else {
+            0
+        }
+    }
+
+    /// Whether the disk is full or nearly so. Nothing optional is kept then.
+    pub fn is_low(&self) -> bool {
+        self.spare() == 0
+    }
+
+    /// Whether ordinary writes are still admitted while compaction keeps a second copy of so many bytes.
+    pub(crate) fn admits_writes_after_moving(&self, bytes: u64) -> bool {
+        self.ballast_whole && self.free >= self.soft_mark + 2 * bytes
+    }
+
     /// Whether compaction can move so many bytes, which then lie on the disk twice. What is free becomes segments of the blob stream and
     /// of the meta stream. On a disk that fills up meanwhile, the move would wait for room that only compaction frees.
     pub fn takes_moved(&self, bytes: u64) -> bool {

@@ -56,7 +56,22 @@ pub struct SegmentInfo {
 /// would be moved again and again.
 pub(super) fn packed(live: &dyn Liveness, stream: Stream, segment: u32) -> u64 {
     let (bytes, items) = live.live_in(stream, segment);
+    packed_len(bytes, items)
+}
+
+/// Bytes that so many items, of so many bytes in all, take with their records.
+pub(crate) fn packed_len(bytes: u64, items: u64) -> u64 {
     bytes + items * (record::padded(0, 0) + batch::ROW + 7) as u64
+}
+
+/// Bytes for records in a segment of this length.
+pub(crate) fn usable_len(segment: u64) -> u64 {
+    segment.saturating_sub(u64::from(super::segment::FIRST_BATCH))
+}
+
+/// The longest record in a segment of this length. Up to so many bytes stay unused at its end.
+pub(crate) fn longest_record(segment: u64) -> u64 {
+    (super::options::MAX_RECORD as u64).min(segment / 2)
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -30,6 +30,7 @@ mod batch;
 mod buffers;
 mod checksum;
 mod compaction;
+mod contents;
 mod damage;
 mod discover;
 mod entry;
@@ -67,6 +68,7 @@ mod writer;
 
 pub use admission::{Permit, Room, WriteKind};
 pub use compaction::{Liveness, Moved, SegmentInfo};
+pub(crate) use compaction::{longest_record, packed_len, usable_len};
 pub use damage::{Damage, DamageScope, FoundItem, Recovered, StreamEnd};
 pub use entry::{EntryPart, GroupDamage, LogEntry, LogState};
 pub use error::{Cause, LogError, ReadError};

@@ -426,6 +426,11 @@ impl Log {
         compaction::packed(live, segment.stream, segment.number)
     }
 
+    /// The items that were written to a sealed segment, live or not. Damage may cut the list short.
+    pub(crate) fn contents_blocking(&self, stream: Stream, number: u32) -> Vec<(Item, Position)> {
+        super::contents::list(&self.shared, stream, number)
+    }
+
     /// Moves the live items of a segment to the end of the blob stream, and gives `live` their new places.
     pub async fn empty_segment(
         &self,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 
-use super::background::Scrubber;
+use super::background::{Compaction, Goal, Scrubber};
 use super::boot::identity::Identity;
 use super::boot::number::Boot;
 use super::cluster::hosting::GroupHost;
@@ -70,7 +70,7 @@ pub struct Node {
     kv: Kv,
     pub(super) replayed: u64,
     pub(super) walker: Option<Walker>,
-    pub(super) compacting: tokio::sync::Mutex<()>,
+    pub(super) compaction: Compaction,
     pub(super) compaction_moved: AtomicU64,
     pub(super) scrubber: Scrubber,
     pub(super) upkeep: UpkeepRuns,
@@ -103,6 +103,7 @@ impl Node {
     pub(super) fn new(parts: Parts) -> Arc<Node> {
         let in_cluster = Arc::new(AtomicBool::new(parts.transport.is_none()));
         Arc::new(Node {
+            compaction: Compaction::new(&parts.log),
             in_cluster,
             transport: parts.transport,
             env: parts.env,
@@ -120,7 +121,6 @@ impl Node {
             kv: parts.kv,
             replayed: parts.replayed,
             walker: parts.walker,
-            compacting: tokio::sync::Mutex::new(()),
             compaction_moved: AtomicU64::new(0),
             scrubber: Scrubber::default(),
             upkeep: UpkeepRuns::default(),
@@ -225,7 +225,7 @@ impl Node {
                 .forget_all()
                 .map_err(crate::engine::unreadable)?;
         }
-        self.compact().await
+        self.compact_on_request(Goal::Balanced).await
     }
 
     /// Abandons, expires and releases everything that is due by now.
@@ -254,13 +254,20 @@ impl Node {
         };
         SweepLimits {
             abandon_after: limits.abandon_after,
-            release_after: match self.log.room().above_soft_mark() {
-                true => limits.release_after,
-                false => soonest.min(limits.release_after),
+            release_after: if self.log.room().is_low() || self.leads_a_full_member() {
+                soonest.min(limits.release_after)
+            } else {
+                limits.release_after
             },
             upload_expiry: limits.upload_expiry,
             session_idle: limits.session_idle,
         }
+    }
+
+    /// Only a leader releases, so it must do that early for a member whose disk is full, too.
+    fn leads_a_full_member(&self) -> bool {
+        let mut rafts = self.router.groups.all().filter_map(|group| group.raft());
+        rafts.any(|raft| raft.has_full_member())
     }
 
     /// An error in one group does not delay the others.

@@ -263,6 +263,19 @@ impl RaftHandle {
         among.map_or(Ok(()), |among| among.room.check(|| self.voters()))
     }
 
+    /// On the leader: whether another member reports a full disk.
+    pub(crate) fn has_full_member(&self) -> bool {
+        self.among.as_ref().is_some_and(|it| it.room.any_full())
+    }
+
+    /// On the leader: whether another member has not confirmed the entry at `index` yet.
+    pub(crate) fn has_member_behind(&self, index: u64) -> bool {
+        let watched = self.raft.metrics();
+        let metrics = watched.borrow_watched();
+        let mut members = metrics.replication.iter().flatten();
+        members.any(|(_, matched)| matched.as_ref().is_none_or(|at| at.index < index))
+    }
+
     /// The leader, as far as this node knows.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let watched = self.raft.metrics();

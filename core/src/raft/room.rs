@@ -42,6 +42,11 @@ impl MembersRoom {
         self.known.lock().away.insert(from);
     }
 
+    pub(super) fn any_full(&self) -> bool {
+        let known = self.known.lock();
+        known.full.values().any(|at| at.elapsed() < BELIEVED_FOR)
+    }
+
     /// Whether a command that takes room may be proposed. `voters`: two sets during a joint membership change.
     pub(super) fn check(
         &self,

@@ -291,6 +291,12 @@ impl Replica {
         self.forget_until(Some(due))
     }
 
+    /// When `forget_due` will have forgotten everything that is dropped now. `None`: it has.
+    pub(crate) fn all_forgotten_at(&self) -> Option<Instant> {
+        let queue = self.to_forget.lock();
+        queue.back().map(|(at, _)| *at + FORGET_AFTER)
+    }
+
     /// Forgets all places that no row names, also those whose row somebody may have just read.
     pub(crate) fn forget_all(&self) -> Result<(), EngineError> {
         self.forget_until(None)

@@ -52,8 +52,9 @@ pub struct RepairArgs {
 Examples:
   minikv compact
 
-The server does this by itself when a quarter of its log is not needed any more. What was deleted or overwritten gives its room back
-after 15 minutes (`store.release-after-seconds`).")]
+Reclaims all garbage on the node that is asked. The server compacts by itself once garbage exceeds a quarter of the live data, and
+earlier as the disk fills. Deleted and overwritten objects become garbage after 15 minutes (`store.release-after-seconds`), or much
+sooner on a nearly full disk; the command reports how much is still waiting.")]
 pub struct CompactArgs {
     #[command(flatten)]
     target: TargetArgs,
@@ -102,12 +103,22 @@ pub async fn repair(args: RepairArgs, output: Output) -> Result<(), Failure> {
 
 pub async fn compact(args: CompactArgs, output: Output) -> Result<(), Failure> {
     let done = finish("compact", &args.target, output).await?;
-    let text = || match done.freed_bytes {
-        0 => "no room to give back".to_owned(),
-        freed => format!("gave back {}", size(freed)),
-    };
-    output.answer(text, || serde_json::json!(done))?;
+    output.answer(|| compacted(&done), || serde_json::json!(done))?;
     ended(&done)
+}
+
+fn compacted(done: &Upkeep) -> String {
+    let freed = match done.freed_bytes {
+        0 => "nothing to reclaim".to_owned(),
+        freed => format!("reclaimed {}", size(freed)),
+    };
+    match done.unreleased_bytes {
+        0 => freed,
+        waiting => format!(
+            "{freed}; {} of deleted data is waiting for the release delay (store.release-after-seconds)",
+            size(waiting)
+        ),
+    }
 }
 
 /// Has the server begin the work, and waits for its end.

@@ -33,6 +33,9 @@ pub struct Upkeep {
     pub waits: Vec<String>,
     /// Room that compaction gave back.
     pub freed_bytes: u64,
+    /// Bytes of deleted objects that compaction cannot reclaim before the release delay has passed.
+    #[serde(default)]
+    pub unreleased_bytes: u64,
     /// Why the work ended early.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -76,6 +79,7 @@ impl From<UpkeepReport> for Upkeep {
             more_damage: report.more_damage,
             waits: report.waits,
             freed_bytes: report.freed_bytes,
+            unreleased_bytes: report.unreleased_bytes,
             error: report.error.filter(|_| !report.running),
         }
     }

@@ -21,6 +21,7 @@ use crate::jobs::{Progress, Schedule};
 use crate::leader::sweep;
 use crate::types::KvError;
 
+pub(super) use compaction::{Compaction, Goal};
 pub use scrubber::ScrubCounts;
 pub(super) use scrubber::{Damaged, Scrubber};
 

@@ -1,13 +1,16 @@
-//! `minikv compact`: one round of compaction now, and how much room it gave back.
+//! `minikv compact`: reclaims all garbage now, and reports what it freed and what still waits for the release delay.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Phase, Run};
-use crate::env::clock;
+use crate::engine::unreadable;
+use crate::env::{clock, task};
 use crate::log::Stream;
 use crate::node::Node;
+use crate::node::background::Goal;
+use crate::state::read;
 use crate::types::KvError;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
@@ -22,7 +25,7 @@ impl Node {
             let why = "a backup reads this node; try again when it has ended";
             return Err(KvError::Unavailable(why.to_owned()));
         }
-        self.forget_due()?;
+        self.release_due().await?;
         let before = self.sealed_segments();
         let moved_before = self.compaction_moved.load(Ordering::Relaxed);
         let segments = self.log.segments().into_iter();
@@ -40,7 +43,7 @@ impl Node {
             run.progress(Phase::Compacting, freed, unused);
             run.note(|report| report.freed_bytes = freed);
         };
-        let mut work = std::pin::pin!(self.compact());
+        let mut work = std::pin::pin!(self.compact_on_request(Goal::Everything));
         let done = loop {
             note();
             if let Ok(done) = clock::timeout(PROGRESS_INTERVAL, &mut work).await {
@@ -48,7 +51,32 @@ impl Node {
             }
         };
         note();
-        done
+        done?;
+        let unreleased = self.unreleased_bytes().await?;
+        run.note(|report| report.unreleased_bytes = unreleased);
+        Ok(())
+    }
+
+    /// Turns into garbage what the background work would within its next rounds.
+    async fn release_due(&self) -> Result<(), KvError> {
+        // What a failed sweep leaves is reported as unreleased.
+        if let Err(error) = self.sweep_now().await {
+            tracing::warn!(%error, "not everything was released before compaction");
+        }
+        let groups = self.router.groups.all();
+        if let Some(due) = groups.filter_map(|it| it.replica.all_forgotten_at()).max() {
+            clock::sleep_until(due).await;
+        }
+        self.forget_due()
+    }
+
+    async fn unreleased_bytes(&self) -> Result<u64, KvError> {
+        let mut bytes = 0;
+        for group in self.router.groups.all() {
+            let count = move || read::unreleased_bytes(&*group.replica.engine.view());
+            bytes += task::blocking(count).await.map_err(unreadable)?;
+        }
+        Ok(bytes)
     }
 
     /// The length of each segment that is not written any more.

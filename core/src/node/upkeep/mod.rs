@@ -69,6 +69,8 @@ pub struct UpkeepReport {
     pub waits: Vec<String>,
     /// Room that compaction gave back.
     pub freed_bytes: u64,
+    /// Bytes of deleted objects that compaction cannot reclaim before the release delay has passed.
+    pub unreleased_bytes: u64,
     /// Why the run ended early.
     pub error: Option<String>,
 }

@@ -8,7 +8,7 @@ use crate::engine::{EngineError, View};
 use crate::ids::{BucketId, PayloadId, StageId, VShard};
 use crate::state::keys;
 use crate::state::ledger::decode;
-use crate::types::content::{ChunkRun, Content};
+use crate::types::content::{self, ChunkRun, Content};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OpenStage {
@@ -77,6 +77,29 @@ pub fn free_list(
             content,
         })
     })
+}
+
+/// Bytes of deleted and overwritten objects that are not released yet.
+pub fn unreleased_bytes(view: &dyn View) -> Result<u64, EngineError> {
+    let mut bytes = 0;
+    for item in free_list(view, 0) {
+        bytes += match item?.content {
+            Content::Chunks(run) => run.len,
+            Content::Inline { len, .. } => u64::from(len),
+            Content::Empty | Content::Upload { .. } => 0,
+        };
+    }
+    let uploads = rows(view, keys::free_uploads(), |_, item: row::FreeUpload| {
+        let vshard = content::vshard_of(item.vshard).ok()?;
+        let name = content::upload_name(&item.upload).ok()?;
+        Some((!item.unlisted_only).then(|| keys::upload(vshard, &name)))
+    });
+    for key in uploads {
+        if let Some(key) = key? {
+            bytes += row::<row::Upload>(view, &key)?.map_or(0, |upload| upload.bytes);
+        }
+    }
+    Ok(bytes)
 }
 
 /// Whether uploads wait to be moved to the free list (`AdvanceFree`).

@@ -1,0 +1,292 @@
+//! Compaction of the log: segments with garbage are emptied, and segments without live items are deleted.
+//!
+//! ```text
+//!   pass:  survey all segments ─ delete the dead ─ plan ─ empty victims, for ten seconds at most ─ checkpoint the places ─ delete them
+//! ```
+//! Always true:
+//! * a segment is deleted only after a durable checkpoint of the table of places that names nothing in it. Otherwise a crash would
+//!   bring back places in a file that is gone;
+//! * the victims of a pass share one survey and one checkpoint. Only if space is short is each deleted before the next is emptied, so
+//!   that a full disk can be compacted, too. One whose live items do not fit elsewhere waits until others were deleted;
+//! * nothing is deleted while rows of a group or places are lost to damage: they may name bytes that look like garbage;
+//! * nothing is deleted or moved while a backup reads the places of an earlier moment. A full disk ends the backup.
+//!
+//! Elsewhere: which segments are emptied (`plan`), what they hold (`listing`), how items move (`log::compaction`).
+
+mod listing;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use self::listing::Listing;
+pub(in crate::node) use self::plan::Goal;
+use self::plan::{SegmentId, SegmentUsage};
+use crate::engine::unreadable;
+use crate::env::clock::{self, Instant};
+use crate::group::checkpoint;
+use crate::log::{Log, LogError, SegmentInfo, Stream};
+use crate::node::Node;
+use crate::store::log_failed;
+use crate::types::KvError;
+
+/// A plan is followed for this long. Deletes may have made better victims by then.
+const PASS_TIME: Duration = Duration::from_secs(10);
+/// Until a segment with unreadable items is tried again, unless it loses items earlier.
+const STUCK_RETRY_DELAY: Duration = Duration::from_secs(600);
+
+/// What compaction remembers between passes.
+pub(in crate::node) struct Compaction {
+    /// The first blob segment that only this process has written to.
+    first_tracked: u32,
+    /// Held during a pass.
+    stuck: tokio::sync::Mutex<StuckSegments>,
+}
+
+/// Segments that could not be emptied: when, and how many items were left.
+type StuckSegments = BTreeMap<SegmentId, (Instant, u64)>;
+
+impl Compaction {
+    pub(in crate::node) fn new(log: &Log) -> Compaction {
+        Compaction {
+            first_tracked: log.durable_end(Stream::Blob).segment() + 1,
+            stuck: tokio::sync::Mutex::default(),
+        }
+    }
+}
+
+/// The sealed segments at one moment.
+#[derive(Default)]
+struct Survey {
+    /// Without live items.
+    dead: Vec<SegmentId>,
+    /// With live items.
+    movable: Vec<SegmentUsage>,
+    /// Meta segments with entries that a group has not purged yet.
+    unpurged: Vec<SegmentUsage>,
+}
+
+impl Survey {
+    fn in_use(&self) -> Vec<SegmentUsage> {
+        [&self.movable[..], &self.unpurged].concat()
+    }
+}
+
+impl Node {
+    /// One round in the background: reclaims as much garbage as the free space calls for.
+    pub(crate) async fn compact(&self) -> Result<(), KvError> {
+        while self.compaction_pass(Goal::Balanced, |_| true).await? {}
+        Ok(())
+    }
+
+    /// One round on request. It retries segments with unreadable items, and leaves out those that are sealed while it runs, so that it
+    /// ends on a busy node, too.
+    pub(in crate::node) async fn compact_on_request(&self, goal: Goal) -> Result<(), KvError> {
+        self.compaction.stuck.lock().await.clear();
+        let [meta, blob] = [Stream::Meta, Stream::Blob].map(|it| self.log.durable_end(it));
+        let is_older = |(stream, number): SegmentId| match stream {
+            Stream::Meta => number <= meta.segment(),
+            Stream::Blob => number <= blob.segment(),
+        };
+        while self.compaction_pass(goal, is_older).await? {}
+        Ok(())
+    }
+
+    /// Returns whether another pass would reclaim more.
+    async fn compaction_pass(
+        &self,
+        goal: Goal,
+        is_eligible: impl Fn(SegmentId) -> bool,
+    ) -> Result<bool, KvError> {
+        let mut stuck = self.compaction.stuck.lock().await;
+        if self.has_unreadable_rows() || self.waits_for_backup() {
+            return Ok(false);
+        }
+        let mut segments = self.delete_unneeded(goal).await?;
+        stuck.retain(|(stream, number), (since, items)| {
+            since.elapsed() < STUCK_RETRY_DELAY
+                && self.store.places.live(*stream, *number).items == *items
+        });
+        segments.retain(|segment| is_eligible(segment.id) && !stuck.contains_key(&segment.id));
+        let spare = self.log.measure_room().map_err(log_failed)?.spare();
+        let victims = plan::victims(&segments, spare, goal);
+        self.empty_and_delete(&victims, &mut stuck).await
+    }
+
+    /// Deletes what needs no moving, and purges the log if that helps to reach the goal. Returns the segments that can be emptied.
+    async fn delete_unneeded(&self, goal: Goal) -> Result<Vec<SegmentUsage>, KvError> {
+        let survey = self.survey();
+        self.delete_dead(&survey.dead).await?;
+        let spare = self.log.measure_room().map_err(log_failed)?.spare();
+        if survey.unpurged.is_empty() || plan::victims(&survey.in_use(), spare, goal).is_empty() {
+            return Ok(survey.movable);
+        }
+        self.purge_log().await;
+        let survey = self.survey();
+        self.delete_dead(&survey.dead).await?;
+        Ok(survey.movable)
+    }
+
+    /// Returns whether it made progress and left victims for another pass.
+    async fn empty_and_delete(
+        &self,
+        victims: &[SegmentUsage],
+        stuck: &mut StuckSegments,
+    ) -> Result<bool, KvError> {
+        let began = clock::now();
+        let (mut emptied, mut tried, mut deleted) = (Vec::new(), 0, 0);
+        let mut room = self.log.measure_room().map_err(log_failed)?;
+        for victim in victims {
+            if (tried > 0 && began.elapsed() >= PASS_TIME) || self.waits_for_backup() {
+                break;
+            }
+            if !emptied.is_empty() && !room.admits_writes_after_moving(victim.length) {
+                deleted += self.delete_dead(&std::mem::take(&mut emptied)).await?;
+                room = self.log.measure_room().map_err(log_failed)?;
+            }
+            if !room.takes_moved(victim.space_to_move()) {
+                continue;
+            }
+            tried += 1;
+            if self.empty(victim).await? {
+                emptied.push(victim.id);
+            } else {
+                let left = self.store.places.live(victim.id.0, victim.id.1).items;
+                stuck.insert(victim.id, (clock::now(), left));
+            }
+            room = self.log.measure_room().map_err(log_failed)?;
+        }
+        deleted += self.delete_dead(&emptied).await?;
+        Ok(deleted > 0 && tried < victims.len())
+    }
+
+    /// Moves the live items out of a segment. `false`: some cannot be read, and stay until they are repaired or dropped.
+    async fn empty(&self, victim: &SegmentUsage) -> Result<bool, KvError> {
+        let (stream, number) = victim.id;
+        tracing::debug!(%stream, segment = number, live = victim.live.bytes, "emptying a segment");
+        let listing = Listing::of(&self.store, victim.id).await;
+        let listing = listing.map_err(unreadable)?;
+        match self.log.empty_segment(stream, number, &listing).await {
+            Ok(moved) => {
+                self.compaction_moved
+                    .fetch_add(moved.bytes, Ordering::Relaxed);
+                for (item, what) in &moved.damaged {
+                    self.store.damage.note_item(*item, what.clone());
+                    if let Ok(group) = self.router.groups.get(item.group()) {
+                        group.replica.repair_queue.push_damaged_item(*item);
+                    }
+                }
+                Ok(moved.damaged.is_empty())
+            }
+            Err(error @ LogError::Io { .. }) => {
+                self.store.damage.note_spot(error.to_string());
+                Ok(false)
+            }
+            Err(error) => Err(log_failed(error)),
+        }
+    }
+
+    fn survey(&self) -> Survey {
+        let mut survey = Survey::default();
+        for segment in self.log.segments().into_iter().filter(|it| !it.open) {
+            let (stream, number) = (segment.stream, segment.number);
+            let usage = SegmentUsage {
+                id: (stream, number),
+                length: u64::from(segment.length),
+                live: self.store.places.live(stream, number),
+                dropped: self.store.places.dropped(stream, number),
+                is_tracked: stream == Stream::Blob && number >= self.compaction.first_tracked,
+            };
+            if segment.needed {
+                survey.unpurged.push(usage);
+            } else if usage.live.items == 0 {
+                survey.dead.push(usage.id);
+            } else {
+                survey.movable.push(usage);
+            }
+        }
+        survey
+    }
+
+    pub(crate) fn waits_for_backup(&self) -> bool {
+        let holds = &self.host.holds;
+        if !holds.any() {
+            return false;
+        }
+        // A disk that is full of live bytes can be backed up: compaction would gain nothing.
+        let would_gain = || {
+            let survey = self.survey();
+            !survey.dead.is_empty() || !plan::victims(&survey.movable, 0, Goal::Balanced).is_empty()
+                // Entries in unpurged segments always look like garbage, so only a large amount counts.
+                || !plan::victims(&survey.in_use(), u64::MAX, Goal::Balanced).is_empty()
+        };
+        if self.log.room().above_soft_mark() || !would_gain() {
+            return true;
+        }
+        tracing::warn!("a backup is ended, because the disk is full and needs compaction");
+        holds.end_all();
+        false
+    }
+
+    pub(crate) fn live_in(&self, segment: &SegmentInfo) -> u64 {
+        self.store.places.live(segment.stream, segment.number).bytes
+    }
+
+    /// Makes checkpoints, so that no meta segment is kept only for entries that no checkpoint covers yet.
+    async fn purge_log(&self) {
+        for group in self.router.groups.all() {
+            // One stopped group must not keep the segments of the others.
+            if let Err(error) = checkpoint::make(&group).await {
+                tracing::debug!(group = %group.id, %error, "no checkpoint for compaction");
+            }
+        }
+        // A purge is a record in the log: the writer notes it within a batch or two.
+        clock::sleep(Duration::from_millis(50)).await;
+    }
+
+    /// Deletes those of these sealed segments that have no live items. Returns how many.
+    async fn delete_dead(&self, dead: &[SegmentId]) -> Result<usize, KvError> {
+        // Asked after they were found dead: a backup that begins later needs nothing of them.
+        if dead.is_empty() || self.waits_for_backup() {
+            return Ok(0);
+        }
+        crate::planted!("segment-unlinked-too-early" => return self.unlink_too_early(dead).await);
+        if dead.iter().any(|id| !self.is_recorded(*id)) {
+            self.store.checkpoint_places().await.map_err(unreadable)?;
+        }
+        let mut deleted = 0;
+        for &(stream, number) in dead {
+            if self.is_recorded((stream, number))
+                && self.log.unlink(stream, number).await.map_err(log_failed)?
+            {
+                self.store.places.forget_segment(stream, number);
+                deleted += 1;
+            }
+        }
+        Ok(deleted)
+    }
+
+    /// Whether the durable checkpoint of the table of places covers the whole segment, and the table names nothing in it.
+    fn is_recorded(&self, (stream, number): SegmentId) -> bool {
+        let complete = self.store.places.complete();
+        let upto = match stream {
+            Stream::Meta => complete.meta,
+            Stream::Blob => complete.blob,
+        };
+        upto.segment() > number && !self.store.places.references(stream, number)
+    }
+}
+
+#[cfg(feature = "planted")]
+impl Node {
+    /// The planted bug: without a checkpoint of the table of places.
+    async fn unlink_too_early(&self, dead: &[SegmentId]) -> Result<usize, KvError> {
+        for &(stream, number) in dead {
+            self.log.unlink(stream, number).await.map_err(log_failed)?;
+        }
+        Ok(dead.len())
+    }
+}
