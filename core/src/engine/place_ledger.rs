@@ -145,9 +145,13 @@ impl PlaceLedger {
         self.void.retain(|place| !is_behind(place, ends));
     }
 
+    /// At most.
+    pub(super) fn encoded_len(&self) -> usize {
+        HEAD + self.live.len() * ROW + 4 + self.void.len() * VOID_ROW
+    }
+
     pub fn encode(&self) -> Bytes {
-        let mut out =
-            Vec::with_capacity(HEAD + self.live.len() * ROW + 4 + self.void.len() * VOID_ROW);
+        let mut out = Vec::with_capacity(self.encoded_len());
         out.push(match self.void.is_empty() {
             true => PLAIN,
             false => WITH_VOID,

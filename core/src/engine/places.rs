@@ -347,6 +347,12 @@ impl Places {
         self.0.budget.held()
     }
 
+    /// An upper estimate of the run and the manifest that a checkpoint writes.
+    pub(crate) fn checkpoint_bytes(&self) -> u64 {
+        let table = self.0.table.read();
+        (table.bytes() + table.ledger.encoded_len()) as u64
+    }
+
     pub fn store(&self) -> &Arc<RunStore> {
         &self.0.store
     }

@@ -12,22 +12,18 @@
 
 use std::io;
 use std::panic::AssertUnwindSafe;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 
 use super::admission::Room;
+use super::ballast::{self, BALLAST};
 use super::error::LogError;
 use super::place::Stream;
-use super::segment::{CreateError, Segment, SegmentHeader, io_error, is_full};
+use super::segment::{CreateError, Segment, SegmentHeader, io_error};
 use super::shared::Shared;
 use crate::env::clock;
-use crate::env::disk::{Disk, Open};
-
-/// The file that reserves one overlay budget.
-pub(super) const BALLAST: &str = "ballast";
 
 /// Runs until the log stops or fails.
 pub(super) async fn run(shared: Arc<Shared>) {
@@ -52,6 +48,13 @@ async fn work(shared: &Shared) {
         )
         .await;
     }
+    // What the last checkpoints left of a loan must not stay free while the server is stopped.
+    if shared.failure().is_none()
+        && !shared.abandoned()
+        && let Err(error) = reserve_overlay(shared)
+    {
+        shared.fail(error);
+    }
 }
 
 /// One round: creates what is missing, then updates the free space.
@@ -62,7 +65,7 @@ pub(super) async fn maintain(shared: &Shared) -> Result<(), LogError> {
         short |= !create_spare(shared, stream, length).await?;
         short |= !lengthen_spare(shared, stream, length).await?;
     }
-    short |= !reserve_overlay(shared).await?;
+    short |= !reserve_overlay(shared)?;
     shared.ballast_short.store(short, Ordering::Release);
     update_room(shared)
 }
@@ -134,64 +137,12 @@ fn not_made(shared: &Shared, header: SegmentHeader, error: io::Error) -> LogErro
     LogError::Failed(io_error("making", &path, error).to_string().into())
 }
 
-fn ballast(shared: &Shared) -> PathBuf {
-    shared.dir.join(BALLAST)
-}
-
-/// Reserves room for one overlay, unless a checkpoint uses it. `false`: the disk is too full.
-async fn reserve_overlay(shared: &Shared) -> Result<bool, LogError> {
-    let budget = shared.options.overlay_budget;
-    let path = ballast(shared);
-    let failed =
-        |error: io::Error| LogError::Failed(io_error("reserving", &path, error).to_string().into());
-    if budget == 0 || shared.overlay_reserved.load(Ordering::Acquire) {
-        return Ok(true);
-    }
-    if shared.overlay_borrowed.load(Ordering::Acquire) > 0 {
-        return Ok(false);
-    }
-    let reserved = || {
-        shared.overlay_reserved.store(true, Ordering::Release);
-        Ok(true)
-    };
-    let file = match shared.disk.open(&path, Open::ReadWrite) {
-        Ok(file) if file.len().map_err(failed)? == budget => return reserved(),
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            match shared.disk.open(&path, Open::CreateNew) {
-                Ok(file) => file,
-                Err(error) if is_full(&error) => return Ok(false),
-                Err(error) => return Err(failed(error)),
-            }
-        }
-        Err(error) => return Err(failed(error)),
-    };
-    file.set_len(0).map_err(failed)?;
-    match file.allocate(budget) {
-        Ok(()) => reserved(),
-        Err(error) if is_full(&error) => {
-            // The file's length tells whether all of its room is reserved, so a part of it must not stay.
-            drop(file);
-            shared.disk.remove(&path).map_err(failed)?;
-            Ok(false)
-        }
-        Err(error) => Err(failed(error)),
-    }
-}
-
-/// Frees the ballast of a log that is not open yet, for a start on a full disk. The keeper reserves it again. Returns
-/// whether there was one.
-pub fn give_up_ballast(disk: &dyn Disk, dir: &Path) -> bool {
-    disk.remove(&dir.join(BALLAST)).is_ok()
-}
-
-/// Frees the overlay's part of the ballast for a checkpoint that has no other room.
-pub(super) fn lend_overlay(shared: &Shared) -> io::Result<()> {
-    shared.overlay_reserved.store(false, Ordering::Release);
-    match shared.disk.remove(&ballast(shared)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+/// `false`: the disk is too full for all of it, or a checkpoint uses it.
+fn reserve_overlay(shared: &Shared) -> Result<bool, LogError> {
+    ballast::reserve(shared).map_err(|error| {
+        let error = io_error("reserving", &shared.dir.join(BALLAST), error);
+        LogError::Failed(error.to_string().into())
+    })
 }
 
 /// Bytes left in the reserved segments of a stream: the current one and the spare.

@@ -26,6 +26,7 @@
 //! lies now (`engine::places`), chunks (`chunk`).
 
 mod admission;
+mod ballast;
 mod batch;
 mod buffers;
 mod checksum;
@@ -67,14 +68,14 @@ mod window;
 mod writer;
 
 pub use admission::{Permit, Room, WriteKind};
+pub use ballast::{OverlayLoan, give_up_ballast};
 pub use compaction::{Liveness, Moved, SegmentInfo};
 pub(crate) use compaction::{longest_record, packed_len, usable_len};
 pub use damage::{Damage, DamageScope, FoundItem, Recovered, StreamEnd};
 pub use entry::{EntryPart, GroupDamage, LogEntry, LogState};
 pub use error::{Cause, LogError, ReadError};
-pub use keeper::give_up_ballast;
 pub use metrics::{FSYNC_BOUNDS, StreamMetrics};
-pub use node_log::{CompleteUpTo, Frame, Log, OverlayLoan};
+pub use node_log::{CompleteUpTo, Frame, Log};
 pub use options::{FsyncPolicy, LogOptions};
 pub use place::{Item, Place, Position, Stream};
 pub use queue::Ack;

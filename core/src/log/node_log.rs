@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::admission::{Permit, Room};
+use super::ballast::{self, OverlayLoan};
 use super::compaction::{self, Liveness, Moved, SegmentInfo};
 use super::damage::{FoundItem, Recovered};
 use super::error::{LogError, ReadError};
@@ -59,18 +60,6 @@ pub struct Log {
 struct Tasks {
     writers: [JoinHandle<()>; 2],
     keeper: JoinHandle<()>,
-}
-
-/// While this lives, the overlay's part of the ballast is free for a checkpoint.
-pub struct OverlayLoan {
-    shared: Arc<Shared>,
-}
-
-impl Drop for OverlayLoan {
-    fn drop(&mut self) {
-        self.shared.overlay_borrowed.fetch_sub(1, Ordering::AcqRel);
-        self.shared.wake_keeper.notify_one();
-    }
 }
 
 impl Drop for Log {
@@ -358,22 +347,13 @@ impl Log {
     /// Call this before writing a checkpoint. On a full disk it frees the part of the ballast that is kept for that.
     /// Keep the loan until the checkpoint is written. `None`: the disk has enough room.
     pub fn room_for_checkpoint(&self) -> Result<Option<OverlayLoan>, LogError> {
-        let shared = &self.shared;
-        let space = shared
-            .disk
-            .space(&shared.dir)
-            .map_err(|error| io_error("looking for room in", &shared.dir, error))?;
-        // For runs and their twins.
-        if space.free >= 2 * shared.options.overlay_budget {
-            return Ok(None);
-        }
-        shared.overlay_borrowed.fetch_add(1, Ordering::AcqRel);
-        let loan = OverlayLoan {
-            shared: Arc::clone(shared),
-        };
-        keeper::lend_overlay(shared)
-            .map_err(|error| io_error("lending the ballast in", &shared.dir, error))?;
-        Ok(Some(loan))
+        self.space_for_checkpoint(u64::MAX)
+    }
+
+    /// As `room_for_checkpoint`, for a checkpoint that writes at most `bytes`.
+    pub(crate) fn space_for_checkpoint(&self, bytes: u64) -> Result<Option<OverlayLoan>, LogError> {
+        ballast::lend(&self.shared, bytes)
+            .map_err(|error| io_error("lending the ballast in", &self.shared.dir, error))
     }
 
     /// Bytes that the overlays may have: the setting, or less on a small disk.

@@ -7,11 +7,11 @@
 
 use std::sync::Arc;
 
+use super::ballast::BALLAST;
 use super::batch::{self, BatchSequence};
 use super::checksum::Stamp;
 use super::damage::StreamEnd;
 use super::error::LogError;
-use super::keeper::BALLAST;
 use super::place::{Position, Stream};
 use super::record::Draft;
 use super::recovery::{LogDir, SegmentsByNumber};
@@ -153,7 +153,11 @@ async fn name_unused_again(
     for (_, segment) in segments.range(first..) {
         let (path, draft) = (&segment.path, Segment::draft(&segment.path));
         let io = |error: std::io::Error| io_error("naming again", path, error);
-        disk.rename(path, &draft).map_err(io)?;
+        match disk.rename(path, &draft) {
+            // XFS needs free space to rename. It shuts down after a failed fsync, so there the fsync below is enough.
+            Err(error) if super::segment::is_full(&error) => continue,
+            renamed => renamed.map_err(io)?,
+        }
         disk.rename(&draft, path).map_err(io)?;
     }
     let synced = disk.sync_dir(dir).await;

@@ -17,6 +17,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 use super::admission::{Admission, Room};
+use super::ballast::Ballast;
 use super::buffers::Buffers;
 use super::error::LogError;
 use super::fsync_times::FsyncTimes;
@@ -246,10 +247,7 @@ pub(super) struct Shared {
     pub room: Mutex<Room>,
     /// Not all of the ballast could be reserved.
     pub ballast_short: AtomicBool,
-    /// The overlay's part of the ballast is reserved.
-    pub overlay_reserved: AtomicBool,
-    /// Checkpoints that use the overlay's part of the ballast now.
-    pub overlay_borrowed: AtomicU32,
+    pub ballast: Ballast,
     pub wake_keeper: Notify,
     stopping: AtomicBool,
     abandoned: AtomicBool,
@@ -282,8 +280,7 @@ impl Shared {
             floor: AtomicU64::new(0),
             room: Mutex::default(),
             ballast_short: AtomicBool::new(false),
-            overlay_reserved: AtomicBool::new(false),
-            overlay_borrowed: AtomicU32::new(0),
+            ballast: Ballast::default(),
             wake_keeper: Notify::new(),
             stopping: AtomicBool::new(false),
             abandoned: AtomicBool::new(false),

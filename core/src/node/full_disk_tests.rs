@@ -11,9 +11,9 @@ use futures::future::join_all;
 use super::tests::{get, keys, make_bucket, new, put};
 use super::{Node, sim_tests};
 use crate::env::disk::{Disk, Open};
-use crate::env::sim::{SimDisk, run};
+use crate::env::sim::{Scope, SimDisk, run};
 use crate::env::{clock, task};
-use crate::types::{Conditions, KvError, NewContent};
+use crate::types::{Conditions, KvError, NewContent, VersionSelector};
 
 const FILLER: &str = "/filler";
 
@@ -98,5 +98,83 @@ fn a_node_stops_while_its_entries_wait_for_room() {
         let there = keys(&node.kv(), &bucket).await;
         assert!(acknowledged.iter().all(|key| there.contains(key)));
         node.shutdown(Duration::from_secs(5)).await;
+    });
+}
+
+/// Another program takes every byte as soon as it is freed.
+fn keep_full(disk: &SimDisk) -> task::JoinHandle<()> {
+    let disk = disk.clone();
+    let filler = disk.open(Path::new(FILLER), Open::CreateNew).unwrap();
+    let take = move || {
+        let free = disk.space(Path::new("/data")).unwrap().free;
+        if free > 0 {
+            filler.allocate(filler.len().unwrap() + free).unwrap();
+        }
+    };
+    take();
+    task::spawn(async move {
+        loop {
+            clock::sleep(Duration::from_millis(1)).await;
+            take();
+        }
+    })
+}
+
+#[test]
+fn a_node_restarts_and_deletes_while_another_program_takes_every_freed_byte() {
+    run(3, async {
+        let mut disk = sim_tests::disk(3);
+        let node = start(&disk).await;
+        let bucket = make_bucket(&node.kv(), "b").await;
+        for number in 0..9 {
+            put(&node.kv(), &bucket, &number.to_string(), "kept".into()).await;
+        }
+        node.shutdown(Duration::from_secs(5)).await;
+        drop(node);
+        for number in 0..8 {
+            let other_program = keep_full(&disk);
+            let scope = Scope::new("node");
+            let started = scope.spawn({
+                let disk = disk.clone();
+                async move { start(&disk).await }
+            });
+            let node = started.await.unwrap();
+            let (kv, key) = (node.kv(), number.to_string().into());
+            let deleted = kv.delete(
+                &bucket,
+                key,
+                VersionSelector::Current,
+                Conditions::default(),
+            );
+            deleted.await.unwrap();
+            assert_eq!(keys(&kv, &bucket).await.len(), 8 - number);
+            assert_eq!(get(&kv, &bucket, "8").await, "kept");
+            // It loses its loan to the other program, so it may fail.
+            let _ = node.checkpoint_now().await;
+            if number % 2 == 0 {
+                node.shutdown(Duration::from_secs(5)).await;
+            }
+            other_program.abort();
+            scope.kill();
+            disk = disk.after_kill();
+            disk.remove(Path::new(FILLER)).unwrap();
+        }
+    });
+}
+
+#[test]
+fn checkpoints_and_a_stop_on_a_full_disk_keep_most_of_the_ballast() {
+    run(4, async {
+        let disk = sim_tests::disk(4);
+        let node = start(&disk).await;
+        let bucket = make_bucket(&node.kv(), "b").await;
+        put(&node.kv(), &bucket, "a", "kept".into()).await;
+        let ballast = || disk.contents("/data/log/ballast").unwrap().len();
+        let whole = ballast();
+        fill(&disk);
+        node.checkpoint_now().await.unwrap();
+        node.shutdown(Duration::from_secs(5)).await;
+        assert!(ballast() > whole / 10 * 9, "{} of {whole}", ballast());
+        assert_eq!(disk.space(Path::new("/data")).unwrap().free, 0);
     });
 }

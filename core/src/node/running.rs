@@ -281,7 +281,7 @@ impl Node {
 
     // ---- the end ----
 
-    /// Writes checkpoints (as far as the deadline allows) and closes. The next start replays nothing.
+    /// Writes checkpoints (as far as the deadline and the free space allow) and closes. The next start replays nothing then.
     /// Requests must have ended before: what is proposed from now on is refused.
     pub async fn shutdown(&self, deadline: Duration) {
         if self.stopping.swap(true, Ordering::AcqRel) {
@@ -296,6 +296,11 @@ impl Node {
         self.host.close();
         let written = clock::timeout(deadline, async {
             self.router.background.wait_until_done().await;
+            // They would use up reserved space only to shorten the next start.
+            let room = self.log.measure_room().map_err(crate::store::log_failed)?;
+            if room.free < 2 * self.log.overlay_budget() {
+                return Err(KvError::NoRoom("the disk is full".to_owned()));
+            }
             self.checkpoint_now().await
         });
         let written = written.await;

@@ -84,6 +84,10 @@ pub(super) async fn make_inner_directories(disk: &dyn Disk, dir: &Path) -> io::R
     for inner in ["log", "groups", "places"] {
         disk.create_dir_all(&dir.join(inner))?;
     }
+    // Otherwise the log's reserved space could not be written on a full btrfs.
+    if let Err(error) = disk.disable_copy_on_write(&dir.join("log")) {
+        tracing::warn!(%error, "cannot disable copy-on-write for the log; a full disk may stop the server");
+    }
     disk.sync_dir(dir).await
 }
 

@@ -6,7 +6,8 @@
 //! Always true:
 //! * at least one of `NAME` and `NAME.twin` is intact on the disk at every moment of a replacement: the second is written only
 //!   after the first is durable;
-//! * a copy that fails its checksum is never used. Whoever reads the file writes it again from the other copy.
+//! * a copy that fails its checksum is never used. Whoever reads the file writes it again from the other copy;
+//! * a replacement needs no free space unless the file grows by a block: on a full disk each copy is overwritten in place.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -104,21 +105,48 @@ impl TwinFile {
     pub(super) async fn write(&self, disk: &dyn Disk, format: u32, body: &[u8]) -> io::Result<()> {
         assert!(body.len() <= MAX_BODY, "a small file grew large");
         let bytes = self.encode(format, body);
-        for path in self.paths() {
+        let [first, second] = self.paths();
+        for (path, other) in [(&first, &second), (&second, &first)] {
             let draft = path.with_extension("new");
-            match disk.remove(&draft) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
+            remove_if_present(disk, &draft)?;
+            let written = write_new(disk, &draft, &bytes).await;
+            match written.and_then(|()| disk.rename(&draft, path)) {
+                // The second copy is replaced only once the first one is durable.
+                Ok(()) => disk.sync_dir(&self.dir).await?,
+                Err(full) if is_full(&full) => {
+                    remove_if_present(disk, &draft)?;
+                    if !self.overwrite(disk, path, other, &bytes).await? {
+                        return Err(full);
+                    }
+                }
+                Err(error) => return Err(error),
             }
-            let file = disk.open(&draft, Open::CreateNew)?;
-            file.write_at(std::slice::from_ref(&bytes), 0).await?;
-            file.sync_data().await?;
-            drop(file);
-            disk.rename(&draft, &path)?;
-            // The second copy is replaced only once the first one is durable.
-            disk.sync_dir(&self.dir).await?;
         }
         Ok(())
+    }
+
+    /// Writes one copy in the blocks that it has. `false`: a copy is missing, or these blocks are too few.
+    async fn overwrite(
+        &self,
+        disk: &dyn Disk,
+        path: &Path,
+        other: &Path,
+        bytes: &Bytes,
+    ) -> io::Result<bool> {
+        let (own, others) = match (read_whole(disk, path), read_whole(disk, other)) {
+            (Ok(own), Ok(others)) => (own, others),
+            (Err(error), _) | (_, Err(error)) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(error);
+            }
+            _ => return Ok(false),
+        };
+        // A crash may tear this copy, so the other one must be intact first.
+        if self.decode(&others).is_err() && !write_in_place(disk, other, &own.into()).await? {
+            return Ok(false);
+        }
+        // After a kill, the rename that made the other copy may not be durable yet.
+        disk.sync_dir(&self.dir).await?;
+        write_in_place(disk, path, bytes).await
     }
 
     pub(super) fn encode(&self, format: u32, body: &[u8]) -> Bytes {
@@ -153,6 +181,41 @@ impl TwinFile {
             bytes: Bytes::copy_from_slice(&bytes[HEAD..end]),
         })
     }
+}
+
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
+fn remove_if_present(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    match disk.remove(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+async fn write_new(disk: &dyn Disk, path: &Path, bytes: &Bytes) -> io::Result<()> {
+    let file = disk.open(path, Open::CreateNew)?;
+    file.write_at(std::slice::from_ref(bytes), 0).await?;
+    file.sync_data().await
+}
+
+/// `false`: the file needs another block, and is unchanged.
+async fn write_in_place(disk: &dyn Disk, path: &Path, bytes: &Bytes) -> io::Result<bool> {
+    let file = disk.open(path, Open::ReadWrite)?;
+    let (old, new) = (file.len()?, bytes.len() as u64);
+    if new > old {
+        match file.allocate(new) {
+            Err(error) if is_full(&error) => return file.set_len(old).map(|()| false),
+            allocated => allocated?,
+        }
+    }
+    file.write_at(std::slice::from_ref(bytes), 0).await?;
+    file.set_len(new)?;
+    file.sync_data().await.map(|()| true)
 }
 
 fn crc32c(bytes: &[u8]) -> u32 {

@@ -81,7 +81,12 @@ impl Replica {
         self.checkpoint.lock().begun += 1;
         self.growth.reset(self.store.meta_written());
         let ready = self.forget_until(None);
-        let loan = match ready.and_then(|()| self.store.room_for_checkpoint()) {
+        // An engine may write more than its overlay, so after a failure all of the ballast is used.
+        let bytes = match self.checkpoint_error() {
+            None => self.engine.overlay_bytes() as u64,
+            Some(_) => u64::MAX,
+        };
+        let loan = match ready.and_then(|()| self.store.space_for_checkpoint(bytes)) {
             Ok(loan) => loan,
             Err(error) => return Box::pin(std::future::ready(Err(error))),
         };

@@ -429,8 +429,19 @@ impl Store {
         let synced = self.log.sync().await;
         synced.map_err(|error| EngineError::GivenUp(error.to_string()))?;
         let complete = self.log.complete_up_to(&applied);
-        let _loan = self.room_for_checkpoint()?;
+        let _loan = self.space_for_checkpoint(self.places.checkpoint_bytes())?;
         self.places.checkpoint(complete).await
+    }
+
+    /// As `room_for_checkpoint`, for one whose run and manifest have at most `bytes`.
+    pub(crate) fn space_for_checkpoint(
+        &self,
+        bytes: u64,
+    ) -> Result<Option<OverlayLoan>, EngineError> {
+        // Each file has a twin, and the small ones take whole blocks.
+        let on_disk = bytes.saturating_add(64 << 10).saturating_mul(2);
+        let loan = self.log.space_for_checkpoint(on_disk);
+        loan.map_err(|error| EngineError::GivenUp(error.to_string()))
     }
 
     /// Room for a checkpoint, out of the ballast when the disk has none; to be kept until it is written.

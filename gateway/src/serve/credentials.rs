@@ -5,9 +5,11 @@
 //!
 //! Always true:
 //! * only the owner can read the file, from its first byte on;
-//! * the file appears whole or not at all (written beside, then renamed).
+//! * the file appears whole or not at all (written beside, then renamed), except on a full disk.
 
-use std::io;
+use std::fs::{OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -81,14 +83,39 @@ pub fn write(data_dir: &Path, file: &CredentialsFile) -> io::Result<()> {
         "{HEAD}\n{}",
         toml::to_string(&written).map_err(io::Error::other)?
     );
-    whole_file::write(&path(data_dir), text.as_bytes(), 0o600)
+    let path = path(data_dir);
+    match whole_file::write(&path, text.as_bytes(), 0o600) {
+        Err(cause) if is_full(&cause) => {
+            // The server must start all the same, or nothing could be deleted.
+            if let Err(cause) = overwrite(&path, text.as_bytes()) {
+                let path = path.display();
+                tracing::warn!(%cause, %path, "the disk is full; commands may need --endpoint and keys until the next start");
+            }
+            Ok(())
+        }
+        written => written,
+    }
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
+/// Uses the block that the file has. A file that a crash tears is written again at the next start.
+fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).open(path)?;
+    file.set_permissions(Permissions::from_mode(0o600))?;
+    file.write_all(bytes)?;
+    file.set_len(bytes.len() as u64)?;
+    file.sync_all()
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
 
     #[test]

@@ -205,7 +205,7 @@ pub async fn run(loaded: Loaded, ready: Ready, read_again: ReadAgain) -> Result<
         cluster.network.stop().await;
     }
     match &served {
-        Ok(()) => tracing::info!("stopped; the next start replays nothing"),
+        Ok(()) => tracing::info!("stopped"),
         Err(error) => tracing::error!(%error, "stopped"),
     }
     served

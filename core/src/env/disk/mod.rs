@@ -68,6 +68,11 @@ pub trait Disk: Send + Sync + 'static {
     /// Makes the names in a directory durable.
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>>;
     fn space(&self, dir: &Path) -> io::Result<Space>;
+    /// Asks that files created in `dir` from now on are written in place, so that space from `File::allocate` stays writable on a full
+    /// disk. It matters only on a copy-on-write file system, and does nothing where that cannot be turned off.
+    fn disable_copy_on_write(&self, _dir: &Path) -> io::Result<()> {
+        Ok(())
+    }
     /// Locks a file for this process, and creates it if it is absent. `WouldBlock`: another process has the lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>>;
 }

@@ -6,7 +6,8 @@
 //!
 //! Always true:
 //! * a number belongs to one start: it is durable in both copies before the start continues;
-//! * a full disk does not keep a node from starting, or nobody could delete anything there: the ballast gives room;
+//! * a full disk does not keep a node from starting, or nobody could delete anything there: the file is overwritten in place,
+//!   and if the file system refuses that, too, the ballast is freed;
 //! * the higher number counts when the copies differ, because a crash came between the two writes.
 
 use std::io;
@@ -18,7 +19,7 @@ use crate::env::disk::Disk;
 use crate::env::random;
 use crate::log::give_up_ballast;
 use crate::node::StartError;
-use crate::node::twin_file::{Found, TwinFile};
+use crate::node::twin_file::{self, Found, TwinFile};
 
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvBT";
@@ -33,6 +34,8 @@ pub(crate) struct Boot {
 
 /// Earlier starts that the file keeps. A peer refuses a node if the newest start that it knows of is none of them.
 const MAX_EARLIER_BOOTS: usize = 2_000;
+/// A full disk shortens the history, but not below this.
+const MIN_EARLIER_BOOTS: usize = 24;
 
 /// This start, and the earlier ones of this disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -117,18 +120,20 @@ pub(crate) async fn raise(
     };
     let mut earlier = [last.nonce, last.earlier].concat();
     earlier.truncate(16 * MAX_EARLIER_BOOTS);
-    let row = BootRow {
+    let mut row = BootRow {
         number: boot.number,
         nonce: nonce.to_vec(),
         earlier,
     };
-    let body = row.encode_to_vec();
-    let mut written = file.write(disk, FORMAT, &body).await;
-    if let Err(error) = &written
-        && error.kind() == io::ErrorKind::StorageFull
-        && give_up_ballast(disk, &dir.join("log"))
-    {
-        written = file.write(disk, FORMAT, &body).await;
+    let is_full = |written: &io::Result<()>| written.as_ref().is_err_and(twin_file::is_full);
+    let mut written = file.write(disk, FORMAT, &row.encode_to_vec()).await;
+    if is_full(&written) && row.earlier.len() >= 16 * (MIN_EARLIER_BOOTS + 2) {
+        // The file needs another block. Without the two oldest starts it is shorter than before, even if the number got longer.
+        row.earlier.truncate(row.earlier.len() - 2 * 16);
+        written = file.write(disk, FORMAT, &row.encode_to_vec()).await;
+    }
+    if is_full(&written) && give_up_ballast(disk, &dir.join("log")) {
+        written = file.write(disk, FORMAT, &row.encode_to_vec()).await;
     }
     written.map_err(StartError::io("write boot number", dir))?;
     let nonce = |bytes: &[u8]| bytes.try_into().map(u128::from_be_bytes).unwrap_or(0);
@@ -167,6 +172,37 @@ mod tests {
         let identity = TwinFile::new(Path::new("/data"), "identity", *b"minikvID");
         assert!(identity.decode(&bytes).is_err());
         assert!(file.decode(&bytes[..bytes.len() - 1]).is_err());
+    }
+
+    /// Enough starts for the file to outgrow a block, and a power cut at every step of one.
+    #[test]
+    fn the_number_rises_on_a_disk_without_a_free_byte() {
+        crate::env::sim::run(1, async {
+            let disk = crate::env::sim::SimDisk::new(1);
+            let dir = Path::new("/data");
+            disk.plant_dir("/data/log").unwrap();
+            disk.plant("/data/log/segment", b"x").unwrap();
+            let (mut last, _) = raise(&disk, dir, true).await.unwrap();
+            let space = disk.space(dir).unwrap();
+            disk.set_capacity(space.capacity - space.free);
+            for _ in 0..300 {
+                let (next, repaired) = raise(&disk, dir, false).await.unwrap();
+                assert!(next.contains(last.boot) && repaired.is_none());
+                last = next;
+            }
+            disk.record_states(true);
+            let first = disk.op_count();
+            raise(&disk, dir, false).await.unwrap();
+            for op in first..disk.op_count() {
+                let state = disk.state_before(op).unwrap();
+                for cut in state.power_cuts() {
+                    let (next, _) = raise(&state.after_power_cut(&cut), dir, false)
+                        .await
+                        .unwrap();
+                    assert!(next.contains(last.boot), "operation {op}, {cut:?}");
+                }
+            }
+        });
     }
 
     /// Also with a file of the first version, which kept no earlier start.

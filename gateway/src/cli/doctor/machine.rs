@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use rustix::fs::{IFlags, ioctl_getflags};
 use rustix::process::{Resource, getrlimit};
 
 use super::Finding;
@@ -19,6 +20,10 @@ const MOST_FSYNCS: usize = 200;
 const MOST_TIME: Duration = Duration::from_secs(1);
 /// One write of an object waits for about one fsync.
 const SLOW_FSYNC: Duration = Duration::from_millis(20);
+
+const BTRFS: u64 = 0x9123_683E;
+const ZFS: u64 = 0x2FC1_2FC1;
+const BCACHEFS: u64 = 0xCA45_1A4E;
 
 /// Kinds of file systems that a store should not lie on, by their number (statfs(2)).
 const DOUBTFUL: [(u64, &str, &str); 6] = [
@@ -54,6 +59,7 @@ pub fn look(data_dir: &Path) -> Vec<Finding> {
     let dir = nearest(data_dir);
     let mut found = vec![room(&dir)];
     found.extend(doubtful_disk(&dir));
+    found.extend(copy_on_write(&dir, &data_dir.join("log")));
     found.extend([fsync(&dir), files()]);
     found
 }
@@ -90,9 +96,59 @@ fn room(dir: &Path) -> Finding {
     }
 }
 
+/// `None`: the directory cannot be looked at, which `room` reports.
+fn file_system(dir: &Path) -> Option<u64> {
+    Some(rustix::fs::statfs(dir).ok()?.f_type as u64 & 0xFFFF_FFFF)
+}
+
+/// Whether the space that the log reserves can be written once the disk is full.
+fn copy_on_write(dir: &Path, log: &Path) -> Option<Finding> {
+    judge_copy_on_write(file_system(dir)?, || is_written_in_place(log))
+}
+
+fn judge_copy_on_write(kind: u64, is_in_place: impl FnOnce() -> bool) -> Option<Finding> {
+    const NAME: &str = "reserve";
+    match kind {
+        BTRFS if is_in_place() => Some(Finding::ok(
+            NAME,
+            "btrfs: the log is written in place; do not take snapshots of it, they undo its reserved space",
+        )),
+        BTRFS => Some(Finding::warns(
+            NAME,
+            "btrfs: the newest log segments are copy-on-write, so a full disk stops the server",
+            "keep space free until the server has replaced them; if `lsattr -d DATA_DIR/log` shows no C, run `chattr +C DATA_DIR/log`",
+        )),
+        ZFS | BCACHEFS => Some(Finding::warns(
+            NAME,
+            "this copy-on-write file system cannot reserve space for the log, so a full disk stops the server",
+            "give the data directory a volume that no other program fills, with a quota that you can raise; on ZFS: zfs set quota=SIZE reservation=SIZE DATASET",
+        )),
+        _ => None,
+    }
+}
+
+/// Whether the current and the spare segment of each stream have btrfs's NOCOW attribute. A server sets it on a new log.
+fn is_written_in_place(log: &Path) -> bool {
+    let entries = fs::read_dir(log).into_iter().flatten().flatten();
+    let mut names: Vec<String> = entries
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .filter(|name| name.ends_with(".seg"))
+        .collect();
+    names.sort_unstable();
+    let newest = |stream| {
+        let newest_first = names.iter().rev();
+        newest_first
+            .filter(move |it| it.starts_with(stream))
+            .take(2)
+    };
+    newest("meta").chain(newest("blob")).all(|name| {
+        let flags = fs::File::open(log.join(name)).and_then(|file| Ok(ioctl_getflags(file)?));
+        flags.is_ok_and(|flags| flags.contains(IFlags::NOCOW))
+    })
+}
+
 fn doubtful_disk(dir: &Path) -> Option<Finding> {
-    // `room` has said so if the directory cannot be looked at.
-    let kind = rustix::fs::statfs(dir).ok()?.f_type as u64 & 0xFFFF_FFFF;
+    let kind = file_system(dir)?;
     let (_, name, why) = DOUBTFUL.iter().find(|(number, _, _)| *number == kind)?;
     Some(Finding::warns(
         "disk",
@@ -176,6 +232,16 @@ mod tests {
             (of(1).verdict, of(50).verdict),
             (Verdict::Ok, Verdict::Warns)
         );
+    }
+
+    #[test]
+    fn file_systems_that_cannot_reserve_space_get_a_warning() {
+        const EXT4: u64 = 0xEF53;
+        let verdict = |kind, in_place| judge_copy_on_write(kind, || in_place).map(|it| it.verdict);
+        assert_eq!(verdict(EXT4, false), None);
+        assert_eq!(verdict(BTRFS, true), Some(Verdict::Ok));
+        assert_eq!(verdict(BTRFS, false), Some(Verdict::Warns));
+        assert_eq!(verdict(ZFS, true), Some(Verdict::Warns));
     }
 
     #[test]

@@ -28,7 +28,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use rustix::fs::{FallocateFlags, FlockOperation, Mode, OFlags, SeekFrom};
+use rustix::fs::{FallocateFlags, FlockOperation, IFlags, Mode, OFlags, SeekFrom};
 use rustix::io::{Errno, ReadWriteFlags};
 
 use self::direct::{Appended, Direct};
@@ -127,6 +127,20 @@ impl Disk for RealDisk {
             capacity: stat.f_blocks * stat.f_frsize,
             free: stat.f_bavail * stat.f_frsize,
         })
+    }
+
+    fn disable_copy_on_write(&self, dir: &Path) -> io::Result<()> {
+        const BTRFS: u64 = 0x9123_683E;
+        let dir = fs::File::open(dir)?;
+        if rustix::fs::fstatfs(&dir)?.f_type as u64 & 0xFFFF_FFFF != BTRFS {
+            return Ok(());
+        }
+        let flags = rustix::fs::ioctl_getflags(&dir)?;
+        if !flags.contains(IFlags::NOCOW) {
+            // btrfs refuses the flag together with the one for compression.
+            rustix::fs::ioctl_setflags(&dir, (flags - IFlags::COMPRESSED) | IFlags::NOCOW)?;
+        }
+        Ok(())
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
