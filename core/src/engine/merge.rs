@@ -6,22 +6,22 @@
 //!
 //! Always true:
 //! * a merge changes no row, no mark and no digest;
-//! * a run that cannot be read is never merged, because a new run without its rows would look intact.
+//! * a run that cannot be read is never merged, because a new run without its rows would look intact;
+//! * merges of one store may overlap in time, each of runs that are newer than those of the merges in progress;
+//! * a merge is abandoned for an install or a repair, and is not begun unless it fits into half of the free space.
+//!
+//! Elsewhere: when merges run (`merger`), who may replace which runs (`rewriting`).
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
-use std::time::Duration;
-
-use parking_lot::Mutex;
-use tokio::sync::Notify;
+use std::sync::Arc;
 
 use super::EngineError;
 use super::merged::{Merged, Source};
+pub use super::merger::{Merger, RateLimit};
 use super::run::{Run, RunMeta};
 use super::run_cursor::RunCursor;
-use super::run_store::RunStore;
-use crate::env::clock::{self, Instant};
+use super::run_store::{RunStore, io_error};
+use super::run_writer::RowSource;
 
 /// So many neighbours of similar size are merged.
 const RUNS_PER_MERGE: usize = 4;
@@ -55,6 +55,10 @@ pub fn choose(runs: &[Size]) -> Option<Range<usize>> {
     if runs.len() > 1 && tombstones > 1000 && tombstones > rows / 4 {
         return Some(0..runs.len());
     }
+    choose_by_size(runs)
+}
+
+fn choose_by_size(runs: &[Size]) -> Option<Range<usize>> {
     for from in 0..runs.len() {
         let mut sum = runs[from].len.max(MIN_SIZE);
         let mut to = from + 1;
@@ -76,32 +80,29 @@ pub fn choose(runs: &[Size]) -> Option<Range<usize>> {
     }
 }
 
-/// Limits a writer to a number of bytes per second.
-pub struct RateLimit {
-    bytes_per_second: u64,
-    since: Instant,
+/// As `choose`, while only the first `idle` runs may be merged, into at most `space` bytes.
+fn choose_within(runs: &[Size], idle: usize, space: u64) -> Option<Range<usize>> {
+    (0..=idle).rev().find_map(|count| {
+        // Without the oldest run no tombstone is dropped, so their number is no reason to merge.
+        let range = if count == runs.len() {
+            choose(runs)
+        } else {
+            choose_by_size(&runs[..count])
+        }?;
+        let output = output_len(&runs[range.clone()], range.end == runs.len());
+        (output <= space).then_some(range)
+    })
 }
 
-impl RateLimit {
-    /// 0: no limit.
-    pub fn new(bytes_per_second: u64) -> RateLimit {
-        RateLimit {
-            bytes_per_second,
-            since: clock::now(),
-        }
+/// An estimate. A tombstone that is dropped takes a row with it.
+fn output_len(inputs: &[Size], drops_tombstones: bool) -> u64 {
+    let sum = |of: fn(&Size) -> u64| inputs.iter().map(of).sum::<u64>();
+    let (len, rows) = (sum(|run| run.len), sum(|run| run.rows));
+    if !drops_tombstones {
+        return len;
     }
-
-    /// Waits until so many bytes may have been written since `new`.
-    pub async fn wait_for(&mut self, bytes: u64) {
-        if self.bytes_per_second == 0 {
-            return;
-        }
-        let due = Duration::from_micros(bytes.saturating_mul(1_000_000) / self.bytes_per_second);
-        let passed = self.since.elapsed();
-        if due > passed {
-            clock::sleep(due - passed).await;
-        }
-    }
+    let kept = rows.saturating_sub(sum(|run| run.tombstones));
+    (u128::from(len) * u128::from(kept) / u128::from(rows.max(1))) as u64
 }
 
 /// All rows of these runs in one order.
@@ -118,112 +119,59 @@ pub fn merged(inputs: &[Arc<Run>], tombstones: bool) -> Result<Merged, EngineErr
 impl RunStore {
     /// Merges once if a merge is due. Returns whether it was.
     pub async fn merge_once(&self, bytes_per_second: u64) -> Result<bool, EngineError> {
-        let _guard = self.rewriting.lock().await;
+        self.merge_next(RateLimit::new(bytes_per_second)).await
+    }
+
+    /// As `merge_once`. An abandoned merge counts, because it is still due.
+    pub(super) async fn merge_next(&self, limit: RateLimit) -> Result<bool, EngineError> {
+        let mut claim = self.rewriting.for_merge().await;
+        let space = self.disk.space(&self.dir);
+        let free = space.map_err(io_error("measure the free space"))?.free;
+        let copies = 1 + u64::from(self.twins);
         let set = self.set();
         let sizes: Vec<Size> = set.runs().iter().map(|run| Size::of(run.meta())).collect();
-        let Some(range) = choose(&sizes) else {
+        let choose = |idle| choose_within(&sizes, idle, free / 2 / copies);
+        let Some(range) = claim.take(set.runs(), choose) else {
             return Ok(false);
         };
-        self.merge_range(range, bytes_per_second).await?;
-        Ok(true)
+        let inputs = set.runs()[range.clone()].to_vec();
+        // It would keep the files that other merges replace meanwhile.
+        drop(set);
+        let mut rows = claim.interruptible(merged(&inputs, range.end < sizes.len())?);
+        match self.replace_runs(&inputs, &mut rows, limit).await {
+            Err(_) if rows.was_interrupted() => Ok(true),
+            replaced => replaced.map(|()| true),
+        }
     }
 
     /// Merges everything into one run without tombstones.
     pub async fn merge_all(&self, bytes_per_second: u64) -> Result<(), EngineError> {
         let _guard = self.rewriting.lock().await;
-        let count = self.set().runs().len();
-        self.merge_range(0..count, bytes_per_second).await
-    }
-
-    async fn merge_range(
-        &self,
-        range: Range<usize>,
-        bytes_per_second: u64,
-    ) -> Result<(), EngineError> {
         let set = self.set();
-        let inputs = &set.runs()[range.clone()];
-        if inputs.is_empty() {
+        if set.runs().is_empty() {
             return Ok(());
         }
-        let oldest_too = range.end == set.runs().len();
-        let mut rows = merged(inputs, !oldest_too)?;
-        let output = self
-            .write_run(&mut rows, Some(&mut RateLimit::new(bytes_per_second)))
-            .await?;
+        let (mut rows, limit) = (merged(set.runs(), false)?, RateLimit::new(bytes_per_second));
+        self.replace_runs(set.runs(), &mut rows, limit).await
+    }
+
+    async fn replace_runs(
+        &self,
+        inputs: &[Arc<Run>],
+        rows: &mut dyn RowSource,
+        mut limit: RateLimit,
+    ) -> Result<(), EngineError> {
+        let output = self.write_run(rows, Some(&mut limit)).await?;
         let gone: Vec<_> = inputs.iter().map(|run| run.meta().id).collect();
         let replace = |manifest: &mut super::manifest::Manifest| {
-            // Checkpoints may have added runs in front; the inputs are still neighbours.
+            // Checkpoints and merges may have changed the runs in front; the inputs are still neighbours.
             let at = manifest.runs.iter().position(|run| run.id == gone[0]);
-            let at = at
-                .expect("only a merge or an install takes runs away, and this one holds the lock");
+            let at = at.expect(
+                "only a merge or an install takes runs away, and this one has claimed them",
+            );
             manifest.runs.splice(at..at + gone.len(), output);
         };
         self.switch(replace, RunStore::publish).await.map(|_| ())
-    }
-}
-
-/// Merges the stores of a node, one after the other.
-pub struct Merger {
-    bytes_per_second: u64,
-    queue: Mutex<Vec<Weak<RunStore>>>,
-    wake: Notify,
-    closed: AtomicBool,
-}
-
-impl Merger {
-    /// `bytes_per_second`: 0 for no limit.
-    pub fn new(bytes_per_second: u64) -> Arc<Merger> {
-        Arc::new(Merger {
-            bytes_per_second,
-            queue: Mutex::default(),
-            wake: Notify::new(),
-            closed: AtomicBool::new(false),
-        })
-    }
-
-    /// Queues a store that has a new run.
-    pub fn ask(&self, store: &Arc<RunStore>) {
-        let mut queue = self.queue.lock();
-        if !queue
-            .iter()
-            .any(|known| std::ptr::eq(known.as_ptr(), Arc::as_ptr(store)))
-        {
-            queue.push(Arc::downgrade(store));
-        }
-        drop(queue);
-        self.wake.notify_one();
-    }
-
-    /// Ends `run` after the merge under way.
-    pub fn close(&self) {
-        self.closed.store(true, Ordering::Relaxed);
-        self.wake.notify_one();
-    }
-
-    /// Merges until it is closed. Blocks on a real disk: run it on an env thread.
-    pub async fn run(self: Arc<Self>) {
-        while !self.closed.load(Ordering::Relaxed) {
-            let next = {
-                let mut queue = self.queue.lock();
-                match queue.is_empty() {
-                    true => None,
-                    false => Some(queue.remove(0)),
-                }
-            };
-            let Some(store) = next else {
-                self.wake.notified().await;
-                continue;
-            };
-            let Some(store) = store.upgrade() else {
-                continue;
-            };
-            match store.merge_once(self.bytes_per_second).await {
-                Ok(true) => self.ask(&store),
-                Ok(false) => {}
-                // The next checkpoint queues the store again. Until then reads look into more runs.
-                Err(error) => tracing::warn!(%error, "merge failed"),
-            }
-        }
     }
 }
 
@@ -260,6 +208,14 @@ mod tests {
         let mut runs = sizes(&[1, 100]);
         runs[0].tombstones = 50_000;
         assert_eq!(choose(&runs), Some(0..2));
+    }
+
+    #[test]
+    fn tombstones_above_a_merge_in_progress_are_not_rewritten_again_and_again() {
+        let mut runs = sizes(&[1, 20, 400, 400, 400, 400]);
+        runs[1].tombstones = 1_000_000;
+        assert_eq!(choose_within(&runs, 6, u64::MAX), Some(0..6));
+        assert_eq!(choose_within(&runs, 2, u64::MAX), None);
     }
 
     /// Ten thousand checkpoints of one size: the number of runs stays small and each byte is rewritten a few times.

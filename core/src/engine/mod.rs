@@ -38,6 +38,7 @@ pub mod manifest;
 pub mod memory;
 pub mod merge;
 pub mod merged;
+mod merger;
 pub mod native;
 pub mod overlay;
 pub mod place_key;
@@ -47,6 +48,7 @@ mod places_scan;
 #[cfg(test)]
 mod places_tests;
 pub mod repair;
+mod rewriting;
 #[cfg(feature = "rocksdb")]
 pub mod rocksdb_table;
 pub mod row;

@@ -30,6 +30,7 @@ use super::block_cache::BlockCache;
 use super::damage::{DamageList, DamagedFile, RepairedFile, damaged};
 use super::manifest::{CURRENT, Current, Manifest};
 use super::merge::RateLimit;
+use super::rewriting::Rewriting;
 use super::run::{Run, RunMeta};
 use super::run_set::RunSet;
 use super::run_writer::{RowSource, RunWriter};
@@ -90,8 +91,8 @@ pub struct RunStore {
     pub(super) set: RwLock<Arc<RunSet>>,
     pub(super) switch: Mutex<Switch>,
     pub(super) next_run: AtomicU64,
-    /// Held while current runs are replaced (merge, install, repair): one at a time.
-    pub(super) rewriting: Mutex<()>,
+    /// Held while current runs are replaced.
+    pub(super) rewriting: Rewriting,
     pub(super) by_checkpoints: AtomicU64,
     pub(super) by_merges: AtomicU64,
 }

@@ -19,6 +19,7 @@ use tokio::sync::Mutex;
 use super::EngineError;
 use super::damage::{DamageList, damaged};
 use super::manifest::{CURRENT, Current, Manifest, StoreKind};
+use super::rewriting::Rewriting;
 use super::run_set::RunSet;
 use super::run_store::{CURRENT_NEW, IfMissing, RunStore, StoreOptions, current_name, io_error};
 use crate::env::disk::{Disk, Open};
@@ -72,7 +73,7 @@ impl RunStore {
             set: RwLock::new(Arc::new(empty)),
             switch: Mutex::default(),
             next_run: AtomicU64::new(1),
-            rewriting: Mutex::new(()),
+            rewriting: Rewriting::default(),
             by_checkpoints: AtomicU64::new(0),
             by_merges: AtomicU64::new(0),
         };

@@ -1,0 +1,244 @@
+//! Runs the merges of all stores of a node on one thread.
+//!
+//! Merges take turns after each write and share one rate limit. So a merge that takes hours delays a short one by a small factor
+//! only, in another store or in the same one.
+//!
+//! Elsewhere: what is merged, and how (`merge`).
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::select;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::run_store::RunStore;
+use crate::env::clock::{self, Instant};
+use crate::env::task;
+
+/// Time spent working counts towards the limit, up to this much.
+const MAX_CREDIT: Duration = Duration::from_millis(100);
+
+/// Limits writers to a number of bytes per second.
+pub struct RateLimit {
+    bytes_per_second: u64,
+    /// When the bytes of all writers so far are within the limit.
+    due: Arc<Mutex<Instant>>,
+    /// Bytes of this writer that are counted in `due`.
+    counted: u64,
+}
+
+impl RateLimit {
+    /// 0: no limit.
+    pub fn new(bytes_per_second: u64) -> RateLimit {
+        RateLimit {
+            bytes_per_second,
+            due: Arc::new(Mutex::new(clock::now())),
+            counted: 0,
+        }
+    }
+
+    /// For another writer under the same limit.
+    fn share(&self) -> RateLimit {
+        RateLimit {
+            bytes_per_second: self.bytes_per_second,
+            due: self.due.clone(),
+            counted: 0,
+        }
+    }
+
+    /// Waits until this writer may have written `bytes` in all, and lets the others take their turn.
+    pub async fn wait_for(&mut self, bytes: u64) {
+        let new = bytes.saturating_sub(std::mem::replace(&mut self.counted, bytes));
+        let micros = new.saturating_mul(1_000_000);
+        let cost = Duration::from_micros(micros.checked_div(self.bytes_per_second).unwrap_or(0));
+        let now = clock::now();
+        let due = {
+            let mut due = self.due.lock();
+            *due = (*due).max(now - MAX_CREDIT) + cost;
+            *due
+        };
+        if due > now {
+            clock::sleep_until(due).await;
+        }
+        task::yield_now().await;
+    }
+}
+
+/// Merges the stores of a node.
+pub struct Merger {
+    bytes_per_second: u64,
+    queue: Mutex<Vec<Weak<RunStore>>>,
+    wake: Notify,
+    closed: AtomicBool,
+}
+
+impl Merger {
+    /// `bytes_per_second`: of all merges together; 0 for no limit.
+    pub fn new(bytes_per_second: u64) -> Arc<Merger> {
+        Arc::new(Merger {
+            bytes_per_second,
+            queue: Mutex::default(),
+            wake: Notify::new(),
+            closed: AtomicBool::new(false),
+        })
+    }
+
+    /// Queues a store that has a new run.
+    pub fn ask(&self, store: &Arc<RunStore>) {
+        let mut queue = self.queue.lock();
+        if !queue
+            .iter()
+            .any(|known| std::ptr::eq(known.as_ptr(), Arc::as_ptr(store)))
+        {
+            queue.push(Arc::downgrade(store));
+        }
+        drop(queue);
+        self.wake.notify_one();
+    }
+
+    /// Ends `run` after the merges in progress.
+    pub fn close(&self) {
+        self.closed.store(true, Ordering::Relaxed);
+        self.wake.notify_one();
+    }
+
+    /// Merges until it is closed. Blocks on a real disk: run it on an env thread.
+    pub async fn run(self: Arc<Self>) {
+        let limit = RateLimit::new(self.bytes_per_second);
+        let mut running = FuturesUnordered::new();
+        while !self.closed.load(Ordering::Relaxed) {
+            let asked = std::mem::take(&mut *self.queue.lock());
+            let stores = asked.iter().filter_map(Weak::upgrade);
+            running.extend(stores.map(|store| self.merge(store, limit.share())));
+            if running.is_empty() {
+                self.wake.notified().await;
+            } else {
+                select(pin!(self.wake.notified()), running.next()).await;
+            }
+        }
+        running.count().await;
+    }
+
+    async fn merge(&self, store: Arc<RunStore>, limit: RateLimit) {
+        match store.merge_next(limit).await {
+            Ok(true) => self.ask(&store),
+            Ok(false) => {}
+            // The next checkpoint queues the store again. Until then reads look into more runs.
+            Err(error) => tracing::warn!(%error, "merge failed"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use bytes::Bytes;
+
+    use super::super::block_cache::BlockCache;
+    use super::super::budget::OverlayBudget;
+    use super::super::native::Native;
+    use super::super::run_store::{IfMissing, StoreOptions};
+    use super::super::{Batch, Engine, View, digest};
+    use super::*;
+    use crate::env::disk::Disk;
+    use crate::env::sim::{self, SimDisk};
+
+    /// The long merge of these tests takes 16 seconds at this rate.
+    const RATE: u64 = 512 << 10;
+    const LARGE_RUN: u32 = 500;
+
+    async fn open(disk: &SimDisk, name: &str, merger: &Arc<Merger>) -> Native {
+        disk.plant_dir("/data").unwrap();
+        let options = StoreOptions {
+            disk: disk.env().disk,
+            dir: format!("/data/{name}").into(),
+            twins: false,
+            if_missing: IfMissing::Create,
+            cache: Arc::new(BlockCache::new(0)),
+        };
+        let opened = Native::open(options, OverlayBudget::new(64 << 20), merger.clone());
+        opened.await.unwrap()
+    }
+
+    async fn add_run(engine: &Native, keys: std::ops::Range<u32>, row: Option<Bytes>) {
+        let change = |key: u32| (Bytes::copy_from_slice(&key.to_be_bytes()), row.clone());
+        let batch = Batch {
+            changes: keys.map(change).collect(),
+            ..Batch::default()
+        };
+        engine.write(batch).unwrap();
+        engine.checkpoint(None).await.unwrap();
+    }
+
+    /// A store with four runs of 2 MiB, which are due to be merged.
+    async fn large_store(disk: &SimDisk, merger: &Arc<Merger>) -> Native {
+        let engine = open(disk, "large", merger).await;
+        for run in 0..4 {
+            let keys = run * LARGE_RUN..(run + 1) * LARGE_RUN;
+            add_run(&engine, keys, Some(vec![7; 4096].into())).await;
+        }
+        engine
+    }
+
+    #[test]
+    fn a_long_merge_does_not_block_short_ones() {
+        sim::run(1, async {
+            let (disk, merger) = (SimDisk::new(1), Merger::new(RATE));
+            let large = large_store(&disk, &merger).await;
+            let small = open(&disk, "small", &merger).await;
+            task::spawn_thread("merge", merger.clone().run());
+            for key in 0..30 {
+                clock::sleep(Duration::from_millis(100)).await;
+                add_run(&large, key..key + 1, None).await;
+                add_run(&small, key..key + 1, Some("row".into())).await;
+            }
+            assert!(large.written().merges < 1 << 20, "the long one has ended");
+            assert!(small.durable().runs <= 4, "{}", small.durable().runs);
+            assert!(large.durable().runs <= 4 + 4, "{}", large.durable().runs);
+
+            clock::sleep(Duration::from_secs(60)).await;
+            assert!(large.durable().runs <= 4);
+            for key in 0..40u32 {
+                let row = large.get(&key.to_be_bytes()).unwrap();
+                assert_eq!(row.is_some(), key >= 30, "key {key}");
+            }
+            assert_eq!(digest::recompute(&large).unwrap(), large.digest());
+        });
+    }
+
+    #[test]
+    fn a_repair_does_not_wait_for_a_long_merge() {
+        sim::run(1, async {
+            let (disk, merger) = (SimDisk::new(1), Merger::new(RATE));
+            let large = large_store(&disk, &merger).await;
+            task::spawn_thread("merge", merger.clone().run());
+            clock::sleep(Duration::from_secs(1)).await;
+            let repaired = clock::timeout(Duration::from_secs(2), large.repair()).await;
+            repaired.expect("it waits for the merge").unwrap();
+            clock::sleep(Duration::from_secs(60)).await;
+            assert_eq!(large.durable().runs, 1, "the merge began again");
+        });
+    }
+
+    /// It would fill the disk after every checkpoint, and fail.
+    #[test]
+    fn a_merge_that_does_not_fit_is_not_begun() {
+        sim::run(1, async {
+            let (disk, merger) = (SimDisk::new(1), Merger::new(0));
+            let large = large_store(&disk, &merger).await;
+            let space = disk.space("/data".as_ref()).unwrap();
+            disk.set_capacity(space.capacity - space.free + (6 << 20));
+            assert!(!large.store().merge_once(0).await.unwrap());
+            for key in 0..4 {
+                add_run(&large, key..key + 1, None).await;
+            }
+            assert!(large.store().merge_once(0).await.unwrap());
+            assert_eq!(large.durable().runs, 5, "the small runs are merged");
+        });
+    }
+}

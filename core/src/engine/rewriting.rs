@@ -1,0 +1,111 @@
+//! Who may replace the runs of a store: several merges, each with runs of its own, or one install or repair.
+//!
+//! Always true: a merge stops at its next row once an install or a repair waits, because it may have hours left.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use super::EngineError;
+use super::block::RunId;
+use super::merged::Merged;
+use super::run::Run;
+use super::run_writer::RowSource;
+
+#[derive(Default)]
+pub(super) struct Rewriting {
+    lock: RwLock<()>,
+    /// Each caller that waits in `lock` holds a clone.
+    waiting: Arc<()>,
+    /// The newest input of each merge in progress.
+    claimed: Mutex<BTreeSet<RunId>>,
+}
+
+impl Rewriting {
+    /// Exclusive access to all runs.
+    pub(super) async fn lock(&self) -> RwLockWriteGuard<'_, ()> {
+        let _waiting = self.waiting.clone();
+        self.lock.write().await
+    }
+
+    pub(super) async fn for_merge(&self) -> MergeClaim<'_> {
+        MergeClaim {
+            _shared: self.lock.read().await,
+            of: self,
+            newest: None,
+        }
+    }
+}
+
+/// Keeps installs and repairs out, and other merges away from the runs that it took.
+pub(super) struct MergeClaim<'a> {
+    _shared: RwLockReadGuard<'a, ()>,
+    of: &'a Rewriting,
+    newest: Option<RunId>,
+}
+
+impl MergeClaim<'_> {
+    /// Takes the runs that `choose` picks. It gets the number of runs that are newer than those of all other merges.
+    pub(super) fn take(
+        &mut self,
+        runs: &[Arc<Run>],
+        choose: impl FnOnce(usize) -> Option<Range<usize>>,
+    ) -> Option<Range<usize>> {
+        let mut claimed = self.of.claimed.lock();
+        let is_idle = |run: &&Arc<Run>| !claimed.contains(&run.meta().id);
+        let range = choose(runs.iter().take_while(is_idle).count())?;
+        self.newest = Some(runs[range.start].meta().id);
+        claimed.extend(self.newest);
+        Some(range)
+    }
+
+    pub(super) fn interruptible(&self, rows: Merged) -> InterruptibleRows<'_> {
+        InterruptibleRows {
+            rows,
+            waiting: &self.of.waiting,
+            was_interrupted: false,
+        }
+    }
+}
+
+impl Drop for MergeClaim<'_> {
+    fn drop(&mut self) {
+        if let Some(newest) = &self.newest {
+            self.of.claimed.lock().remove(newest);
+        }
+    }
+}
+
+/// Rows that end with an error when an install or a repair waits.
+pub(super) struct InterruptibleRows<'a> {
+    rows: Merged,
+    waiting: &'a Arc<()>,
+    was_interrupted: bool,
+}
+
+impl InterruptibleRows<'_> {
+    pub(super) fn was_interrupted(&self) -> bool {
+        self.was_interrupted
+    }
+}
+
+impl RowSource for InterruptibleRows<'_> {
+    fn advance(&mut self) -> Result<bool, EngineError> {
+        if Arc::strong_count(self.waiting) > 1 {
+            self.was_interrupted = true;
+            return Err(EngineError::GivenUp("the merge was interrupted".to_owned()));
+        }
+        RowSource::advance(&mut self.rows)
+    }
+
+    fn key(&self) -> &[u8] {
+        RowSource::key(&self.rows)
+    }
+
+    fn row(&self) -> Option<&[u8]> {
+        RowSource::row(&self.rows)
+    }
+}
