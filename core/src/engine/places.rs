@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
 
 use super::budget::{BudgetShare, OverlayBudget};
 use super::damage::{DamagedFile, RepairedFile, damaged};
@@ -46,6 +47,10 @@ const VOID_COST: usize = 24;
 /// A large stage is removed in steps of so many frames, so that inserts do not wait for long. Tests need more than
 /// one step, too.
 const FRAMES_PER_STEP: usize = if cfg!(test) { 5 } else { 256 };
+/// A shorter record counts as this long, because recovery's work grows with the number of records, too.
+const MIN_RECORD_COST: u64 = 4 << 10;
+/// `wait_for_blob_bytes` wakes up once for so many bytes, not for every frame.
+const BLOB_BYTES_STEP: u64 = 1 << 20;
 
 /// The rows of one overlay; `None`: dropped.
 pub(super) type Rows = BTreeMap<PlaceKey, Option<Place>>;
@@ -64,6 +69,8 @@ pub(super) struct Inner {
     changing: Mutex<()>,
     /// One checkpoint at a time. Holds the number of changes that are durable.
     covered: tokio::sync::Mutex<u64>,
+    /// Notified when `Table::new_blob_bytes` passes a multiple of `BLOB_BYTES_STEP`.
+    blob_grown: Notify,
 }
 
 #[derive(Default)]
@@ -76,6 +83,8 @@ pub(super) struct Table {
     durable: PlaceLedger,
     /// Items that each segment has lost since the table was opened.
     dropped: BTreeMap<(Stream, u32), LiveBytes>,
+    /// Bytes of the blob records that were recorded since the durable checkpoint began. Recovery would scan them.
+    new_blob_bytes: u64,
     /// Changes so far.
     changes: u64,
 }
@@ -127,6 +136,7 @@ impl Places {
             merger,
             changing: Mutex::new(()),
             covered: tokio::sync::Mutex::new(0),
+            blob_grown: Notify::new(),
         })))
     }
 
@@ -212,7 +222,7 @@ impl Places {
     pub fn void(&self, place: Place) {
         let _guard = self.0.changing.lock();
         let mut table = self.0.table.write();
-        table.ledger.add(place);
+        self.0.add_place(&mut table, place);
         table.remove_place(place);
         table.changes += 1;
     }
@@ -342,6 +352,13 @@ impl Places {
         )
     }
 
+    /// Waits until recovery would scan about `bytes` of the blob stream. For one caller at a time.
+    pub(crate) async fn wait_for_blob_bytes(&self, bytes: u64) {
+        while self.0.table.read().new_blob_bytes < bytes.max(1) {
+            self.0.blob_grown.notified().await;
+        }
+    }
+
     /// Bytes in memory that a checkpoint would free.
     pub fn overlay_bytes(&self) -> usize {
         self.0.budget.held()
@@ -408,6 +425,17 @@ impl Inner {
         }
     }
 
+    fn add_place(&self, table: &mut Table, place: Place) {
+        table.ledger.add(place);
+        if place.stream == Stream::Blob {
+            let before = table.new_blob_bytes;
+            table.new_blob_bytes += u64::from(place.len).max(MIN_RECORD_COST);
+            if table.new_blob_bytes / BLOB_BYTES_STEP > before / BLOB_BYTES_STEP {
+                self.blob_grown.notify_one();
+            }
+        }
+    }
+
     /// The caller holds `changing`.
     fn set(&self, key: PlaceKey, place: Option<Place>) -> Result<Option<Place>, EngineError> {
         let old = self.find(&key)?;
@@ -419,7 +447,7 @@ impl Inner {
             table.remove_place(old);
         }
         if let Some(new) = place {
-            table.ledger.add(new);
+            self.add_place(&mut table, new);
         }
         table.newest.insert(key, place);
         table.changes += 1;
@@ -434,14 +462,19 @@ impl Inner {
             return Ok(());
         }
         // Frozen only now, so that this checkpoint covers all callers that waited for the one before.
-        let (layers, ledger, changes) = {
+        let (layers, ledger, changes, blob_bytes) = {
             let _guard = self.changing.lock();
             let mut table = self.table.write();
             if !table.newest.is_empty() {
                 let rows = std::mem::take(&mut table.newest);
                 table.frozen.insert(0, Arc::new(rows));
             }
-            (table.frozen.clone(), table.ledger.clone(), table.changes)
+            (
+                table.frozen.clone(),
+                table.ledger.clone(),
+                table.changes,
+                table.new_blob_bytes,
+            )
         };
         let merged: Arc<Rows> = match &layers[..] {
             [] => Arc::default(),
@@ -471,6 +504,7 @@ impl Inner {
         let left = table.frozen.len() - layers.len();
         let gone = table.frozen.split_off(left);
         table.durable = ledger;
+        table.new_blob_bytes -= blob_bytes;
         self.budget.set(table.bytes());
         drop(table);
         drop((gone, layers, merged));

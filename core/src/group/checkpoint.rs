@@ -1,7 +1,7 @@
 //! When a group's rows are written to a checkpoint, and how much log is purged then.
 //!
 //! Checkpoints bound three things: memory (the overlays of all groups together), the replay after a crash (entries since the
-//! last checkpoint), and disk (an idle group must not keep old segments for ever).
+//! last checkpoint, and blob bytes since the last checkpoint of the places), and disk (an idle group must not keep old segments for ever).
 //!
 //! Always true:
 //! * while openraft runs, a checkpoint is made through its snapshot trigger only. Otherwise openraft would know of another
@@ -31,6 +31,10 @@ use crate::types::KvError;
 /// An idle group gets a new checkpoint when other groups have written so many times `log_bytes` since its last one. Without it
 /// the group's few entries would keep old segments.
 const MAX_PINNED_FACTOR: u64 = 4;
+/// The places get a checkpoint when so many times `log_bytes` were written to the blob stream since their last one.
+const BLOB_BYTES_FACTOR: u64 = 4;
+/// After such a checkpoint has failed.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Between two looks at the overlays, while a command waits.
 const PRESSURE_INTERVAL: Duration = Duration::from_millis(5);
 /// After a round that left the overlays over their budget: the disk may refuse to take them.
@@ -94,6 +98,22 @@ pub(crate) struct Checkpoints {
 impl Checkpoints {
     /// Runs until dropped.
     pub(crate) async fn run(&self) {
+        futures::future::join(self.bound_log_and_memory(), self.bound_blob_scan()).await;
+    }
+
+    /// Large objects add few entries and rows, so they would reach none of the other limits.
+    async fn bound_blob_scan(&self) {
+        let limit = self.limits.log_bytes.saturating_mul(BLOB_BYTES_FACTOR);
+        loop {
+            self.store.places.wait_for_blob_bytes(limit).await;
+            if let Err(error) = self.store.checkpoint_places().await {
+                tracing::warn!(%error, "no checkpoint of the places");
+                clock::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    async fn bound_log_and_memory(&self) {
         loop {
             let (grown, over) = (self.grown.notified(), self.budget.wait_until_over());
             futures::future::select(std::pin::pin!(grown), std::pin::pin!(over)).await;

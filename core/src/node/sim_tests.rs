@@ -574,3 +574,28 @@ fn tiny_objects_are_not_moved_again_and_again() {
         node.shutdown(Duration::from_secs(5)).await;
     });
 }
+
+/// Large objects add too few entries and rows to cause any other checkpoint.
+#[test]
+fn recovery_scans_a_bounded_part_of_the_blob_stream() {
+    run(8, async {
+        let disk = disk(8);
+        let mut options = options();
+        options.limits.chunk_bytes = 128 << 10;
+        options.limits.checkpoint_entries = 5000;
+        options.limits.checkpoint_log_bytes = 256 << 10;
+        options.limits.abandon_after = Duration::from_secs(600);
+        options.limits.compact_every = Duration::from_secs(3600);
+        let node = Node::start(disk.env(), options.clone()).await.unwrap();
+        let bucket = make_bucket(&node.kv(), "b").await;
+        let body = Bytes::from(vec![7; 20 << 20]);
+        put(&node.kv(), &bucket, "large", body.clone()).await;
+        clock::sleep(Duration::from_millis(200)).await;
+        let end = node.log.durable_end(crate::log::Stream::Blob).segment();
+        let scanned = end - node.store.places.complete().blob.segment();
+        assert!(scanned <= 4, "{scanned} of {end} segments");
+
+        let node = Node::start(disk.after_kill().env(), options).await.unwrap();
+        assert!(get(&node.kv(), &bucket, "large").await == body);
+    });
+}
