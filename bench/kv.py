@@ -30,14 +30,14 @@ VALUE = b"v" * 100
 TICKS = os.sysconf("SC_CLK_TCK")
 
 
-def signed(service: str, port: int, method: str, path: str) -> dict[str, str]:
-    """The headers of a request without a query, with Signature Version 4."""
+def signed(service: str, port: int, method: str, path: str, query: str = "") -> dict[str, str]:
+    """The headers of a request, with Signature Version 4. `query`: encoded, and sorted by name."""
     now = datetime.now(UTC).strftime("%Y%m%dT%H%M%SZ")
     day = now[:8]
     headers = {"host": f"127.0.0.1:{port}", "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
     names = ";".join(headers)
     lines = "".join(f"{name}:{value}\n" for name, value in headers.items())
-    canonical = f"{method}\n{path}\n\n{lines}\n{names}\nUNSIGNED-PAYLOAD"
+    canonical = f"{method}\n{path}\n{query}\n{lines}\n{names}\nUNSIGNED-PAYLOAD"
     scope = f"{day}/us-east-1/{service}/aws4_request"
     text = f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}"
     key = f"AWS4{SECRET}".encode()

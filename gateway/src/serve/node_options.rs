@@ -37,6 +37,10 @@ pub fn node_options(loaded: &Loaded) -> NodeOptions {
     if store.segment_mib > 0 {
         options.limits.segment_bytes = Some(store.segment_mib << 20);
     }
+    if (1..=2).contains(&store.segment_mib) {
+        // A record takes at most half a segment, so frames of 1 MiB would be refused.
+        options.limits.chunk_bytes = store.segment_mib << 17;
+    }
     options.limits.overlay_bytes = (store.overlay_mib as usize) << 20;
     options.limits.block_cache_bytes = (store.block_cache_mib as usize) << 20;
     options.limits.release_after = Duration::from_secs(store.release_after_seconds);

@@ -1,0 +1,303 @@
+"""Checks that memory, descriptors, CPU per operation and restart time do not grow with the bytes stored. Run it as bench/soak.sh.
+
+The load is paced so that the wanted number of segments is reached at the end. All nodes are then killed under load and started again, and
+every object is read. Figures of a cluster are those of its worst node; CPU and segments are sums.
+"""
+
+import argparse
+import json
+import os
+import shutil
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import urllib.request
+from collections.abc import Callable
+from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from kv import ACCESS, SECRET, TICKS
+from soak_load import (
+    BUCKET,
+    MIB,
+    NET_BYTES_PER_OPERATION,
+    Client,
+    Connection,
+    SoakError,
+)
+
+MAX_RSS_GROWTH_MIB = 32
+MAX_DESCRIPTORS = 1024
+MAX_CPU_GROWTH_PERCENT = 25
+MAX_RESTART_SECONDS = 2
+# Small, so that growth cannot hide in them.
+CACHES_MIB = {"OVERLAY": 8, "BLOCK_CACHE": 8}
+CLIENTS = 10
+REPLICAS = 3
+# Live bytes per byte of segment that the pace assumes. Compaction leaves less, so the count is reached in time.
+SEGMENT_FILL = 0.8
+
+
+def until(what: str, holds: Callable[[], bool], interval: float = 0.01) -> None:
+    deadline = time.monotonic() + 180
+    while not holds():
+        if time.monotonic() > deadline:
+            raise SoakError(f"timed out waiting until {what}")
+        time.sleep(interval)
+
+
+class Node:
+    def __init__(self, binary: str, data: Path, port: int, env: dict[str, str]) -> None:
+        self.binary, self.data, self.port, self.env = binary, data, port, env
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def start(self) -> None:
+        addresses = [f"--{name}-addr=127.0.0.1:{self.port + offset}" for offset, name in enumerate(("s3", "http", "rpc"))]
+        with self.data.with_suffix(".log").open("ab") as log:
+            self.process = subprocess.Popen([self.binary, "server", "--quiet", f"--data-dir={self.data}", *addresses], env=self.env, stdout=log, stderr=log)
+
+    def kill(self) -> None:
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+
+    def proc(self) -> Path:
+        if not self.process or self.process.poll() is not None:
+            raise SoakError(f"{self.data.name} has exited")
+        return Path(f"/proc/{self.process.pid}")
+
+    def is_ready(self) -> bool:
+        try:
+            with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://127.0.0.1:{self.port + 1}/readyz", timeout=5):
+                return True
+        except OSError:
+            return False
+
+    def wait_until_ready(self) -> None:
+        until(f"{self.data.name} is ready", lambda: self.proc().exists() and self.is_ready())
+
+    def cpu_seconds(self) -> float:
+        fields = (self.proc() / "stat").read_text().rsplit(")", 1)[1].split()
+        return (int(fields[11]) + int(fields[12])) / TICKS
+
+    def rss_mib(self) -> float:
+        return int((self.proc() / "statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE") / MIB
+
+    def descriptors(self) -> int:
+        """Without connections."""
+        count = 0
+        for descriptor in (self.proc() / "fd").iterdir():
+            with suppress(FileNotFoundError):
+                count += not os.readlink(descriptor).startswith("socket:")
+        return count
+
+    def segments(self) -> int:
+        return sum(name.endswith(".seg") for name in os.listdir(self.data / "log"))
+
+
+def form_cluster(nodes: list[Node]) -> None:
+    """Lets dev-cluster join the nodes and place the groups, and stops it."""
+    first = nodes[0]
+
+    def command(node: Node, *arguments: str) -> str:
+        return subprocess.run([node.binary, *arguments, f"--data-dir={node.data}"], env=node.env, capture_output=True, text=True, check=True).stdout
+
+    def is_settled() -> bool:
+        """A member of each group says so."""
+        groups = [group for node in nodes for group in json.loads(command(node, "cluster", "status", "--json"))["groups"]]
+        return {group["id"] for group in groups if group["settled"] and len(group["placed"]) >= min(len(nodes), REPLICAS)} == {group["id"] for group in groups}
+
+    arguments = ["dev-cluster", str(len(nodes)), f"--dir={first.data.parent}", f"--base-port={first.port}"]
+    with (first.data.parent / "dev-cluster.log").open("wb") as log:
+        cluster = subprocess.Popen([first.binary, *arguments], env=first.env, stdout=log, stderr=log)
+    try:
+        until("all nodes have joined", lambda: cluster.poll() is not None or all(node.is_ready() for node in nodes), 0.5)
+        if cluster.poll() is not None:
+            raise SoakError("dev-cluster has exited")
+        until("the groups are placed", is_settled, 0.5)
+        command(first, "rebalance", "--yes")
+        until("the groups are balanced", is_settled, 0.5)
+    finally:
+        cluster.send_signal(signal.SIGINT)
+        cluster.wait()
+
+
+@dataclass
+class Sample:
+    seconds: float
+    operations: int
+    cpu_seconds: float
+    rss_mib: list[float]
+    descriptors: int
+    segments: int
+
+
+def apply_load(nodes: list[Node], clients: list[Client], options: argparse.Namespace) -> list[Sample]:
+    """Runs the clients for the duration and until there are enough segments, then kills all nodes under load."""
+    live_bytes = options.segments * options.segment_mib * MIB * SEGMENT_FILL / min(len(nodes), REPLICAS)
+    rate = live_bytes / NET_BYTES_PER_OPERATION / options.seconds
+    print(f"{len(nodes)} node(s): {rate:.0f} operations a second for {options.seconds} s", flush=True)
+    began, stop = time.monotonic(), threading.Event()
+
+    def sample() -> Sample:
+        return Sample(
+            time.monotonic() - began,
+            sum(client.operations for client in clients),
+            sum(node.cpu_seconds() for node in nodes),
+            [node.rss_mib() for node in nodes],
+            max(node.descriptors() for node in nodes),
+            sum(node.segments() for node in nodes),
+        )
+
+    samples = [sample()]
+    with ThreadPoolExecutor(len(clients)) as pool:
+        running = [pool.submit(client.run, len(clients) / rate, stop) for client in clients]
+        try:
+            while samples[-1].seconds < options.seconds * (1 if samples[-1].segments >= options.segments else 2):
+                for failed in wait(running, options.seconds / 200, FIRST_EXCEPTION).done:
+                    failed.result()
+                samples.append(last := sample())
+                if len(samples) % 20 == 0:
+                    print(f"  {last.seconds:5.0f} s  {last.operations:7} operations  {last.segments:6} segments  RSS {max(last.rss_mib):.0f} MiB", flush=True)
+        finally:
+            # The clients are not told first, so that requests are in flight.
+            for node in nodes:
+                if node.process:
+                    node.process.send_signal(signal.SIGSTOP)
+            time.sleep(0.1)
+            stop.set()
+            for node in nodes:
+                node.kill()
+    for client in running:
+        client.result()
+    return samples
+
+
+def restart(nodes: list[Node]) -> float:
+    """Seconds until the node with the most segments is ready and lists a key. Its peers start first, so it has a majority."""
+    *peers, largest = sorted(nodes, key=Node.segments)
+    for node in peers:
+        node.start()
+    # Fewer than three nodes have no majority without it.
+    for node in peers if len(nodes) >= REPLICAS else []:
+        node.wait_until_ready()
+    began = time.monotonic()
+    largest.start()
+    largest.wait_until_ready()
+    connection = Connection(largest.port)
+    until("the bucket is served", lambda: connection.once("GET", BUCKET, "list-type=2&max-keys=1")[0] == 200)
+    return time.monotonic() - began
+
+
+def cpu_ms_per_operation(samples: list[Sample]) -> float:
+    return 1000 * (samples[-1].cpu_seconds - samples[0].cpu_seconds) / max(1, samples[-1].operations - samples[0].operations)
+
+
+def final_rss_mib(samples: list[Sample]) -> list[float]:
+    """Of each node: the median of the last five samples."""
+    return [statistics.median(of_node) for of_node in zip(*(sample.rss_mib for sample in samples[-5:]), strict=True)]
+
+
+def judge(samples: list[Sample], restart_seconds: float, wanted_segments: int) -> bool:
+    """Prints each figure beside its limit. Returns whether all limits are met."""
+    end = samples[-1]
+    first = [sample for sample in samples if sample.seconds <= end.seconds / 10]
+    last = [sample for sample in samples if sample.seconds >= end.seconds * 9 / 10]
+    rss, rss_end = max(zip(final_rss_mib(first), final_rss_mib(last), strict=True), key=lambda pair: pair[1] - pair[0])
+    caches = sum(CACHES_MIB.values())
+    cpu, cpu_end = cpu_ms_per_operation(first), cpu_ms_per_operation(last)
+    cpu_growth = 100 * (cpu_end / cpu - 1)
+    descriptors = max(sample.descriptors for sample in samples)
+    rows = [
+        (end.segments >= wanted_segments, "segments", f"{end.segments}", f"at least {wanted_segments}"),
+        (
+            rss_end - rss <= MAX_RSS_GROWTH_MIB + caches,
+            "RSS growth",
+            f"{rss_end - rss:+.1f} MiB ({rss:.0f} to {rss_end:.0f})",
+            f"at most {MAX_RSS_GROWTH_MIB} MiB plus {caches} MiB of caches",
+        ),
+        (descriptors < MAX_DESCRIPTORS, "descriptors", f"{descriptors} plus connections", f"under {MAX_DESCRIPTORS}"),
+        (cpu_growth <= MAX_CPU_GROWTH_PERCENT, "CPU per operation", f"{cpu_growth:+.0f} % ({cpu:.2f} to {cpu_end:.2f} ms)", f"at most +{MAX_CPU_GROWTH_PERCENT} %"),
+        (restart_seconds < MAX_RESTART_SECONDS, "restart", f"{restart_seconds:.2f} s", f"under {MAX_RESTART_SECONDS} s"),
+    ]
+    for is_met, name, figure, limit in rows:
+        print(f"{'ok  ' if is_met else 'FAIL'}  {name:18} {figure:30} {limit}", flush=True)
+    return all(row[0] for row in rows)
+
+
+def soak(count: int, home: Path, options: argparse.Namespace) -> bool:
+    settings = {f"{name}_MIB": mib for name, mib in CACHES_MIB.items()} | {"SEGMENT_MIB": options.segment_mib}
+    # So that releases and compaction are part of the first tenth, too.
+    settings["RELEASE_AFTER_SECONDS"] = max(1, options.seconds // 120)
+    env = {"MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET} | {f"MINIKV_STORE_{name}": str(value) for name, value in settings.items()}
+    nodes = [Node(options.binary, home / f"node-{number}", options.port + 10 * number, env) for number in range(count)]
+    clients = [Client(number, nodes[number % count].port) for number in range(CLIENTS)]
+    try:
+        if count > 1:
+            form_cluster(nodes)
+        for node in nodes:
+            if count > 1:
+                node.env = env | {"MINIKV_ADVERTISE_ADDR": f"127.0.0.1:{node.port + 2}"}
+            node.start()
+        for node in nodes:
+            node.wait_until_ready()
+        Connection(nodes[0].port).call("PUT", BUCKET)
+        samples = apply_load(nodes, clients, options)
+        is_within_limits = judge(samples, restart(nodes), options.segments)
+        with ThreadPoolExecutor(CLIENTS) as pool:
+            objects = sum(pool.map(Client.verify, clients))
+        retries = sum(client.connection.retries for client in clients)
+        print(f"ok    {objects} objects verified after the kill; {samples[-1].operations} operations, {retries} retries after a 503")
+    except (SoakError, subprocess.CalledProcessError) as error:
+        print(f"FAIL  {error}")
+        for log in sorted(home.glob("*.log")):
+            print(f"--- {log.name}", *log.read_text(errors="replace").splitlines()[-10:], sep="\n")
+        return False
+    finally:
+        for node in nodes:
+            node.kill()
+    return is_within_limits
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise ValueError(text)
+    return int(text)
+
+
+def counts(text: str) -> list[int]:
+    return [positive(count) for count in text.split(",")]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="bench/soak.sh", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    parser.add_argument("--binary", required=True, help="the minikv program")
+    parser.add_argument("--nodes", type=counts, default="1,5", help="one run for each of these cluster sizes")
+    parser.add_argument("--seconds", type=positive, default=1800, help="duration of the load; up to twice that if segments are missing")
+    parser.add_argument("--segments", type=positive, default=10_000, help="segments at the end, on all nodes together")
+    parser.add_argument("--segment-mib", type=positive, default=1, help="store.segment-mib")
+    parser.add_argument("--port", type=positive, default=19400, help="the first port; each node takes ten")
+    options = parser.parse_args()
+    parent = os.environ.get("MINIKV_BENCH_DIR", tempfile.gettempdir())
+    needed, free = int(options.segments * options.segment_mib * 1.6) + 2048, shutil.disk_usage(parent).free // MIB
+    if not os.access(options.binary, os.X_OK):
+        parser.error(f"{options.binary} does not exist; first: cargo build --release -p minikv")
+    if free < needed:
+        parser.error(f"{parent} has {free} MiB free, and the run needs {needed}; set MINIKV_BENCH_DIR")
+    # So that the nodes are stopped and their data is removed.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    passed = True
+    for count in options.nodes:
+        with tempfile.TemporaryDirectory(prefix="minikv-soak.", dir=parent) as home:
+            passed &= soak(count, Path(home), options)
+    return 0 if passed else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
