@@ -33,6 +33,9 @@ pub(crate) enum RaftError {
     /// Asked to take over the leadership, this member had heard of a newer leader.
     #[error(transparent)]
     TransferRefused(#[from] Box<TransferLeaderError<Types>>),
+    /// The leader has found that this member lacks entries that it acknowledged.
+    #[error("this member has lost log entries that it acknowledged")]
+    LostEntries,
     /// A message without a part that it must have, or one of another version.
     #[error(transparent)]
     Malformed(#[from] Arc<io::Error>),

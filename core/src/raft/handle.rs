@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -18,6 +19,7 @@ use super::RaftError;
 use super::log::RaftLog;
 use super::network::RaftNetwork;
 use super::pace::Pace;
+use super::reversion::Acknowledgements;
 use super::room::MembersRoom;
 use super::runtime::paced;
 use super::state_machine::StateMachine;
@@ -74,6 +76,8 @@ pub(super) struct AmongOthers {
     pub pace: Arc<Pace>,
     pub last_transfer: LastTransfer,
     room: Arc<MembersRoom>,
+    /// See `reversion`.
+    has_lost_entries: AtomicBool,
 }
 
 /// openraft's own text holds all its metrics, with times of the real clock, which no two simulated runs share.
@@ -128,19 +132,36 @@ impl RaftHandle {
                 pace: pace.clone(),
                 last_transfer: LastTransfer::default(),
                 room: room.clone(),
+                has_lost_entries: AtomicBool::new(false),
             })
         });
+        let acknowledgements = Arc::<Acknowledgements>::default();
         let network = RaftNetwork {
             group,
             peers: peers.unwrap_or_else(|| Arc::new(NoPeers)),
             log: log.clone(),
             pace,
             room,
+            acknowledgements: acknowledgements.clone(),
         };
         let slowdown = among.as_ref().map(|among| among.pace.slowdown.clone());
         let started = openraft::Raft::new(node.0, Arc::new(config), network, log, state);
         let raft = paced(slowdown, started).await?;
+        acknowledgements.watch(raft.metrics());
         Ok(RaftHandle { raft, among })
+    }
+
+    /// Whether a leader has found that this member lacks entries that it acknowledged. It then neither votes nor campaigns.
+    pub(crate) fn has_lost_entries(&self) -> bool {
+        let among = self.among.as_ref();
+        among.is_some_and(|among| among.has_lost_entries.load(Ordering::Acquire))
+    }
+
+    pub(super) fn note_lost_entries(&self) {
+        if let Some(among) = &self.among {
+            among.has_lost_entries.store(true, Ordering::Release);
+            self.raft.runtime_config().elect(false);
+        }
     }
 
     /// Makes these nodes the voters of a group that has never had any. Does nothing if it has members already.
@@ -248,7 +269,7 @@ impl RaftHandle {
     /// others elect another leader.
     pub(crate) fn set_may_lead(&self, may_campaign: bool, may_send_heartbeats: bool) {
         let settings = self.raft.runtime_config();
-        settings.elect(may_campaign);
+        settings.elect(may_campaign && !self.has_lost_entries());
         settings.heartbeat(may_send_heartbeats);
     }
 

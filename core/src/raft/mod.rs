@@ -17,6 +17,7 @@ pub(crate) mod handle;
 pub(crate) mod log;
 pub(crate) mod network;
 mod pace;
+mod reversion;
 mod room;
 mod runtime;
 pub(crate) mod state_machine;

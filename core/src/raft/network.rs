@@ -26,11 +26,13 @@ use openraft::storage::Snapshot;
 
 use super::log::RaftLog;
 use super::pace::Pace;
+use super::reversion::Acknowledgements;
 use super::room::MembersRoom;
 use super::state_machine::SnapshotData;
-use super::types::{Committed, RaftVote, Types};
+use super::types::{Committed, RaftLogId, RaftVote, Types};
 use super::wire::{
-    append_out, appended_in, transfer_out, vote_in, vote_out, vote_request_out, voted_in,
+    append_out, appended_in, reminder_out, transfer_out, vote_in, vote_out, vote_request_out,
+    voted_in,
 };
 use crate::ids::{GroupId, NodeId};
 use crate::replica::peers::{PeerError, Peers};
@@ -48,6 +50,7 @@ pub(super) struct RaftNetwork {
     pub log: RaftLog,
     pub pace: Arc<Pace>,
     pub room: Arc<MembersRoom>,
+    pub acknowledgements: Arc<Acknowledgements>,
 }
 
 /// To one other member.
@@ -58,6 +61,7 @@ pub(super) struct Connection {
     log: RaftLog,
     pace: Arc<Pace>,
     room: Arc<MembersRoom>,
+    acknowledgements: Arc<Acknowledgements>,
 }
 
 impl RaftNetworkFactory<Types> for RaftNetwork {
@@ -71,6 +75,7 @@ impl RaftNetworkFactory<Types> for RaftNetwork {
             log: self.log.clone(),
             pace: self.pace.clone(),
             room: self.room.clone(),
+            acknowledgements: self.acknowledgements.clone(),
         }
     }
 }
@@ -100,6 +105,16 @@ impl Connection {
         decode(answer).map_err(|error| unreachable(self.failed(error)))
     }
 
+    /// The follower has refused an entry that it acknowledged before. Tells it so, and returns the error for openraft.
+    async fn remind(&self, vote: &RaftVote, acknowledged: &RaftLogId) -> RPCError<Types> {
+        let reminder = reminder_out(vote, acknowledged, self.pace.lead());
+        let response = self.ask(reminder, APPEND_TIMEOUT, appended_in).await;
+        if matches!(response, Ok(AppendEntriesResponse::Conflict)) {
+            (self.acknowledgements).report(self.group, self.to, vote, acknowledged.index);
+        }
+        unreachable(self.failed("it lacks entries that it acknowledged"))
+    }
+
     fn failed(&self, why: impl ToString) -> PeerError {
         PeerError {
             node: self.to,
@@ -120,8 +135,15 @@ impl RaftNetworkV2<Types> for Connection {
         let usual = last.map_or(option.hard_ttl(), |_| APPEND_TIMEOUT);
         let timeout = self.pace.fsync_timeout(self.to, usual);
         crate::planted!("append-failure-is-success" => return self.append_always(request, timeout).await);
+        let (vote, previous) = (request.vote, request.prev_log_id);
         let append = append_out(request, self.pace.lead());
         let appended = self.ask(append, timeout, appended_in).await?;
+        if appended == AppendEntriesResponse::Conflict
+            && let Some(acknowledged) = self.acknowledgements.newest(self.to, &vote)
+            && previous.is_some_and(|previous| previous.index <= acknowledged.index)
+        {
+            return Err(Box::pin(self.remind(&vote, &acknowledged)).await);
+        }
         if let Some(last) = last
             && appended == AppendEntriesResponse::Success
         {

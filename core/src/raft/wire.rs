@@ -98,6 +98,18 @@ pub(crate) fn append_out(request: AppendEntriesRequest<Types>, fsync_ms: u32) ->
         previous: request.prev_log_id.as_ref().map(id_out),
         entries: request.entries.into_iter().map(entry_out).collect(),
         committed: request.leader_commit.as_ref().map(id_out),
+        previous_acknowledged: false,
+    })
+}
+
+/// A heartbeat that tells a follower that it has acknowledged this entry. See `reversion`.
+pub(super) fn reminder_out(vote: &RaftVote, acknowledged: &RaftLogId, fsync_ms: u32) -> ask::What {
+    ask::What::Append(peer::Append {
+        fsync_ms,
+        vote: Some(vote_out(vote)),
+        previous: Some(id_out(acknowledged)),
+        previous_acknowledged: true,
+        ..peer::Append::default()
     })
 }
 
@@ -222,6 +234,7 @@ impl RaftHandle {
         what: ask::What,
     ) -> Option<Result<reply::What, RaftError>> {
         match what {
+            _ if self.has_lost_entries() => Some(Err(RaftError::LostEntries)),
             ask::What::Append(append) => Some(self.append(append).await),
             ask::What::Vote(vote) => Some(self.vote(vote).await),
             ask::What::PreVote(vote) => Some(self.pre_vote(vote).await),
@@ -231,7 +244,7 @@ impl RaftHandle {
     }
 
     async fn append(&self, append: peer::Append) -> Result<reply::What, RaftError> {
-        let majority_ms = append.fsync_ms;
+        let (majority_ms, was_acknowledged) = (append.fsync_ms, append.previous_acknowledged);
         let request = append_in(append)?;
         if let Some(among) = &self.among {
             among.pace.follow(majority_ms);
@@ -242,6 +255,9 @@ impl RaftHandle {
             }
             _ => self.raft().append_entries(request).await?,
         };
+        if was_acknowledged && response == AppendEntriesResponse::Conflict {
+            self.note_lost_entries();
+        }
         Ok(appended_out(response, self.fsync_ms(), self.is_disk_full()))
     }
 

@@ -4,6 +4,7 @@
 //!   damaged                                     repair
 //!   its log: the vote, the newest entries or    install a snapshot, empty the log up to it, vote for itself in an unused term,
 //!     one that is not applied are lost            take part again
+//!   its log went backwards, as its leader found  mark the log as damaged, then as above
 //!   its rows: a block that no copy of a run     give the leadership away, install a snapshot, take part again; log and vote stay
 //!     has
 //!   stopped or not started: something could     purge damaged entries that are applied, take part again; if one that is not
@@ -40,7 +41,8 @@ use minikv_proto::peer::{self, ask, reply};
 use tokio::sync::oneshot;
 
 use crate::engine::EngineError;
-use crate::env::{clock, task};
+use crate::env::clock::{self, Instant};
+use crate::env::task;
 use crate::group::install::{self, LeaderCheckpoint};
 use crate::group::{Group, MemberStatus, checkpoint, damaged_log};
 use crate::ids::NodeId;
@@ -56,6 +58,8 @@ use crate::types::KvError;
 
 /// Between two looks for damage, and two attempts to repair it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Between two warnings that a member is still not repaired.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// For a leader to make a checkpoint and answer. If it needs longer, the next question finds the checkpoint nearly done.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(4);
 /// For a leader to be confirmed by a majority, and to apply its newest entry.
@@ -103,6 +107,8 @@ pub(crate) enum RepairError {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Fault {
     Log,
+    /// The leader has found that the log lacks entries that this member acknowledged.
+    LogWentBackwards,
     Rows,
     /// openraft has ended, for this reason.
     Stopped(String),
@@ -112,7 +118,9 @@ impl Fault {
     /// For the list of repairs in `minikv status`.
     fn repaired(&self) -> String {
         match self {
-            Fault::Log => "its log was damaged; repaired with a snapshot of its leader".to_owned(),
+            Fault::Log | Fault::LogWentBackwards => {
+                "its log was damaged; repaired with a snapshot of its leader".to_owned()
+            }
             Fault::Rows => "its rows were damaged; replaced by those of its leader".to_owned(),
             Fault::Stopped(why) => format!("{why}; started again"),
         }
@@ -121,9 +129,11 @@ impl Fault {
 
 /// Repairs this node's member of a group that has others. Runs until dropped.
 pub(crate) async fn run(group: Arc<Group>) {
+    let mut warned_at = None;
     loop {
         clock::sleep(CHECK_INTERVAL).await;
         let Some(fault) = fault_of(&group) else {
+            warned_at = None;
             continue;
         };
         match repair(&group, &fault).await {
@@ -134,7 +144,11 @@ pub(crate) async fn run(group: Arc<Group>) {
                     .damage
                     .note_repaired(format!("{}: {}", group.id, fault.repaired()));
             }
-            Err(error) => tracing::warn!(group = %group.id, ?fault, %error, "not repaired yet"),
+            Err(error) if warned_at.is_none_or(|at: Instant| at.elapsed() >= WARNING_INTERVAL) => {
+                warned_at = Some(clock::now());
+                tracing::warn!(group = %group.id, ?fault, %error, "not repaired yet");
+            }
+            Err(error) => tracing::debug!(group = %group.id, ?fault, %error, "not repaired yet"),
         }
     }
 }
@@ -153,6 +167,9 @@ fn fault_of(group: &Group) -> Option<Fault> {
         }
         MemberStatus::Serving { .. } => {}
     }
+    if group.raft().is_some_and(|raft| raft.has_lost_entries()) {
+        return Some(Fault::LogWentBackwards);
+    }
     if group.has_unreadable_rows() {
         return Some(Fault::Rows);
     }
@@ -165,6 +182,14 @@ fn fault_of(group: &Group) -> Option<Fault> {
 async fn repair(group: &Arc<Group>, fault: &Fault) -> Result<(), RepairError> {
     match fault {
         Fault::Log if damaged_log::reason_not_to_vote(group).is_some() => repair_log(group).await,
+        Fault::LogWentBackwards => {
+            let what = "its log lacks entries that it acknowledged";
+            tracing::error!(group = %group.id, what, "damage");
+            until_written(|ack| group.log.declare_tail_lost(group.id, ack)).await?;
+            stop(group).await;
+            group.set_status(group.status_when_damaged(what));
+            repair_log(group).await
+        }
         Fault::Rows => {
             give_leadership_away(group).await;
             let alone = group.installer.lock_directory().await;

@@ -232,6 +232,9 @@ pub struct Append {
     /// How long fsyncs take on a majority of the members. Election timeouts follow them.
     #[prost(uint32, tag = "5")]
     pub fsync_ms: u32,
+    /// The receiver has acknowledged `previous` to this leader. If it lacks that entry, its log is damaged.
+    #[prost(bool, tag = "6")]
+    pub previous_acknowledged: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Appended {
