@@ -9,9 +9,10 @@
 mod damage;
 mod process;
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use process::{Server, fails, ok, run, text};
+use process::{Server, fails, ok};
 
 /// The server names the group and the command. The command shows the loss, refuses to work while the server runs, and keeps
 /// everything else.
@@ -95,6 +96,75 @@ fn recover_says_what_is_not_there() {
     let (code, says) = fails(dir, &["recover", "--group", "9"]);
     assert_eq!(code, 3);
     assert!(says.contains("there is no group g9"), "{says}");
-    let usage = run(dir, &["recover"]);
-    assert_eq!(usage.status.code(), Some(2), "{}", text(&usage.stderr));
+    let shown = ok(dir, &["recover"]);
+    assert_eq!(shown.matches("nothing to give up").count(), 9, "{shown}");
+}
+
+fn segment(dir: &Path, name: &str) -> PathBuf {
+    dir.join("minikv-data/log").join(name)
+}
+
+/// The server does not start as an older store, and one command accepts the loss for all groups.
+#[test]
+fn a_missing_meta_segment_stops_the_start_until_the_loss_is_accepted() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    std::fs::write(dir.join("file"), "some words").unwrap();
+    let server = Server::start(dir, &[]);
+    ok(dir, &["put", "kept", "file"]);
+    assert_eq!(server.stop().0, Some(0));
+    let server = Server::start(dir, &[]);
+    ok(dir, &["put", "lost", "file"]);
+    server.signal("KILL");
+    server.end();
+    std::fs::remove_file(segment(dir, "meta-0000000001.seg")).unwrap();
+
+    let missing = "log/meta-0000000001.seg is missing";
+    let (_, says) = fails(
+        dir,
+        &["server", "--s3-addr=127.0.0.1:0", "--http-addr=127.0.0.1:0"],
+    );
+    assert!(
+        says.contains(missing) && says.contains("minikv recover"),
+        "{says}"
+    );
+    let shown = ok(dir, &["recover"]);
+    assert!(shown.starts_with(missing), "{shown}");
+    assert!(shown.contains("minikv recover --accept-loss"), "{shown}");
+    let json = ok(dir, &["recover", "--accept-loss", "--json"]);
+    let json: serde_json::Value = serde_json::from_str(&json).unwrap();
+    assert_eq!(json["groups"][8]["accepted"], true, "{json}");
+
+    let _server = Server::start(dir, &[]);
+    assert_eq!(fails(dir, &["get", "lost"]).0, 3);
+    // Its row is in a checkpoint, but its contents were in the segment.
+    let (code, says) = fails(dir, &["get", "kept"]);
+    assert!(code == 1 && says.contains(missing), "{says}");
+    ok(dir, &["put", "kept", "file"]);
+    assert_eq!(ok(dir, &["get", "kept"]), "some words");
+}
+
+/// An fsync of a deleted file succeeds. The write is acknowledged only after the file is back.
+#[test]
+fn writes_to_segments_that_were_deleted_under_the_server_survive_a_kill() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let large = "large words ".repeat(20_000);
+    std::fs::write(dir.join("small"), "some words").unwrap();
+    std::fs::write(dir.join("large"), &large).unwrap();
+    let server = Server::start(dir, &[]);
+    ok(dir, &["put", "before", "large"]);
+    for name in ["meta-0000000001.seg", "blob-0000000001.seg"] {
+        std::fs::remove_file(segment(dir, name)).unwrap();
+    }
+    ok(dir, &["put", "after", "large"]);
+    ok(dir, &["put", "small", "small"]);
+    server.signal("KILL");
+    server.end();
+
+    let _server = Server::start(dir, &[]);
+    assert_eq!(ok(dir, &["get", "small"]), "some words");
+    for key in ["before", "after"] {
+        assert!(ok(dir, &["get", key]) == large, "{key}");
+    }
 }

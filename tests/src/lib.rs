@@ -26,6 +26,7 @@ pub mod crash_cycles;
 pub mod damaged;
 pub mod invariants;
 pub mod load;
+pub mod lost_files;
 pub mod model;
 pub mod observe;
 pub mod on_disk;

@@ -60,6 +60,9 @@ pub static ALL: &[PlantedBug] = &[
     bug("list-without-round", "listings read this node's replicas without asking for a read index", Integration("members", "reads::isolated_node_answers_no_listing")),
     bug("vote-for-a-shorter-log", "a node votes for a candidate with an older log", Integration("members", "consensus::follower_that_missed_a_write_is_not_elected")),
     bug("vote-not-fsynced", "a vote is sent before its fsync", Integration("members", "consensus::vote_is_granted_only_after_its_fsync")),
+    // Lost files
+    bug("lost-segment-not-noticed", "a member that lost its newest meta segment votes", Integration("lost_files", "cluster::a_member_without_its_newest_meta_segment_does_not_vote_away_acknowledged_writes")),
+    bug("new-segment-not-in-manifest", "the manifest keeps naming the segment that the start found", Integration("lost_files", "single_node::a_lost_meta_segment_can_be_put_back")),
     // Snapshots
     bug("applied-mark-behind", "the state names one applied entry less than it has", Unit("node::changes_tests::a_token_outlives_a_crash")),
     bug("half-installed-snapshot", "a member switches to a snapshot before it has all payloads", Integration("scrub", "a_payload_missing_in_a_snapshot_is_read_from_another_member")),

@@ -394,4 +394,8 @@ impl<D: Database> Engine for DatabaseEngine<D> {
     fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64> {
         self.0.store.scrub_next(position)
     }
+
+    fn check_files(&self) {
+        self.0.store.check_files();
+    }
 }

@@ -264,4 +264,8 @@ impl Engine for Memory {
     fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64> {
         self.0.store.scrub_next(position)
     }
+
+    fn check_files(&self) {
+        self.0.store.check_files();
+    }
 }

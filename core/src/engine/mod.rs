@@ -210,6 +210,8 @@ pub trait Engine: View + 'static {
     fn repair(&self) -> BoxFuture<'static, Result<Vec<RepairedFile>, EngineError>>;
     /// Checks the next block of the runs in every copy. Returns the bytes read; `None` at the end.
     fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64>;
+    /// Notes files of the checkpoint that were deleted or truncated. Reads none of them.
+    fn check_files(&self) {}
 }
 
 /// Runs work that blocks on a real disk on a thread of its own.

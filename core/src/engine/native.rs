@@ -356,6 +356,10 @@ impl Engine for Native {
     fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64> {
         self.0.store.scrub_next(position)
     }
+
+    fn check_files(&self) {
+        self.0.store.check_files();
+    }
 }
 
 /// Planted bug: the rows that were written before an install shadow the installed ones.

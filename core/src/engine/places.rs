@@ -307,11 +307,22 @@ impl Places {
 
     /// Items behind `after` in the order of the table: to go through all of it in pages.
     pub fn items(&self, after: Option<&Item>, limit: usize) -> Result<Vec<Item>, EngineError> {
+        let found = self.items_where(after, |_| true, limit)?;
+        Ok(found.into_iter().map(|(item, _)| item).collect())
+    }
+
+    /// As `items`, but only those whose place `wanted` accepts. May read the whole table.
+    pub fn items_where(
+        &self,
+        after: Option<&Item>,
+        wanted: impl Fn(&Place) -> bool,
+        limit: usize,
+    ) -> Result<Vec<(Item, Place)>, EngineError> {
         let from = after.map_or(Bound::Unbounded, |after| {
             Bound::Excluded(PlaceKey::of(after))
         });
-        let rows = self.0.collect(from, &[], |_| true, limit)?;
-        rows.into_iter().map(|(key, _)| key.item()).collect()
+        let rows = self.0.collect(from, &[], wanted, limit)?.into_iter();
+        rows.map(|(key, place)| Ok((key.item()?, place))).collect()
     }
 
     /// Up to where the durable checkpoint has every item. Recovery scans the log from there on.

@@ -5,6 +5,10 @@
 //!   and fsynced;
 //! * a file is left as it is if a block of it is damaged in both copies. Reads of that block keep failing.
 
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
 use super::EngineError;
 use super::block::RunId;
 use super::damage::{RepairedFile, damaged};
@@ -54,6 +58,34 @@ impl RunStore {
         Some(next - at)
     }
 
+    /// Notes files that were deleted or truncated. A deleted run is still open, so it can be repaired without its twin.
+    pub fn check_files(&self) {
+        // A switch is under way, which adds and removes files.
+        let Ok(_guard) = self.switch.try_lock() else {
+            return;
+        };
+        let set = self.set();
+        let runs = set.manifest.runs.iter();
+        let run_lengths: BTreeMap<String, u64> = runs
+            .flat_map(|run| [false, true].map(|twin| (run.file_name(twin), run.len)))
+            .collect();
+        for name in self.files_of(&set.manifest) {
+            let opened = self.disk.open(&self.dir.join(&name), Open::Read);
+            let what = match (opened.and_then(|file| file.len()), run_lengths.get(&name)) {
+                (Err(error), _) if error.kind() == io::ErrorKind::NotFound => {
+                    "is missing".to_owned()
+                }
+                (Ok(0), _) => "is empty".to_owned(),
+                (Ok(found), Some(expected)) if found != *expected => {
+                    format!("length mismatch: expected {expected}, found {found}")
+                }
+                // Other errors, such as too many open files, say nothing about the file.
+                _ => continue,
+            };
+            self.damage_list.note(&name, &what, true);
+        }
+    }
+
     /// Checks every copy of the current manifest and of CURRENT.
     fn scrub_manifest(&self) {
         // A switch is under way and writes all of them again.
@@ -85,6 +117,7 @@ impl RunStore {
         let _guard = self.rewriting.lock().await;
         let before = self.repaired().len();
         let set = self.set();
+        self.restore_directory().await?;
         let mut manifests = false;
         for damage in self.damage().into_iter().filter(|damage| damage.repairable) {
             let run = set.runs().iter().find_map(|run| {
@@ -109,6 +142,24 @@ impl RunStore {
             self.switch(|_| {}, RunStore::publish).await?;
         }
         Ok(self.repaired().split_off(before))
+    }
+
+    /// Creates the store's directory again if it was deleted, with those above it.
+    async fn restore_directory(&self) -> Result<(), EngineError> {
+        let is_missing = |dir: &&Path| {
+            let listed = self.disk.list(dir);
+            !dir.as_os_str().is_empty()
+                && listed.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+        };
+        let missing: Vec<&Path> = self.dir.ancestors().take_while(is_missing).collect();
+        let failed = || io_error("create the store's directory again");
+        for dir in missing.into_iter().rev() {
+            self.disk.create_dir_all(dir).map_err(failed())?;
+            let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+            let synced = self.disk.sync_dir(parent.unwrap_or(Path::new("."))).await;
+            synced.map_err(failed())?;
+        }
+        Ok(())
     }
 
     /// Writes one copy of a run again, each block from a copy where it is intact.

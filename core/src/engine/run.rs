@@ -33,6 +33,11 @@ pub const FOOTER_LEN: usize = HEADER + FOOTER_BODY;
 /// A header that states more than this is damaged.
 const MAX_BLOCK_LEN: usize = 1 << 30;
 
+/// A way to read a file: through the page cache, or from the device.
+type ReadAt = fn(&dyn File, &mut [u8], u64) -> std::io::Result<usize>;
+const CACHED: ReadAt = |file, buf, at| file.read_at(buf, at);
+const UNCACHED: ReadAt = |file, buf, at| file.read_uncached_at(buf, at);
+
 /// A run as the manifest describes it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RunMeta {
@@ -183,11 +188,11 @@ impl Run {
         }
     }
 
-    fn read_copy(&self, copy: usize, at: u64, len: usize) -> Result<Bytes, BadBlock> {
+    fn read_copy(&self, copy: usize, at: u64, len: usize, read: ReadAt) -> Result<Bytes, BadBlock> {
         let file = self.copies.read().get(copy).cloned().flatten();
         let file = file.ok_or_else(|| BadBlock("file is missing".to_owned()))?;
         let mut block = vec![0; len];
-        match file.read_at(&mut block, at) {
+        match read(&*file, &mut block, at) {
             Ok(read) if read == len => Ok(Bytes::from(block)),
             Ok(read) => {
                 let end = at + read as u64;
@@ -200,7 +205,7 @@ impl Run {
     /// The checked body of a block, from the first copy where it is intact.
     fn read_block(&self, kind: BlockKind, at: u64, len: usize) -> Result<Bytes, EngineError> {
         self.first_good(|copy| {
-            let block = self.read_copy(copy, at, len)?;
+            let block = self.read_copy(copy, at, len, CACHED)?;
             unseal(kind, self.meta.id, at, &block)
         })
     }
@@ -234,21 +239,21 @@ impl Run {
         Err(self.damage(&first))
     }
 
-    fn read_whole_block(&self, copy: usize, at: u64) -> Result<Bytes, BadBlock> {
+    fn read_whole_block(&self, copy: usize, at: u64, read: ReadAt) -> Result<Bytes, BadBlock> {
         let bad = |what: &str| BadBlock(format!("block at {at}: {what}"));
-        let header = self.read_copy(copy, at, HEADER)?;
+        let header = self.read_copy(copy, at, HEADER, read)?;
         let (kind, len) = peek(&header).ok_or_else(|| bad("no header"))?;
         if len > MAX_BLOCK_LEN || at + len as u64 > self.meta.len {
             return Err(bad(&format!("{len} bytes reach over the end")));
         }
-        let block = self.read_copy(copy, at, len)?;
+        let block = self.read_copy(copy, at, len, read)?;
         unseal(kind, self.meta.id, at, &block)?;
         Ok(block)
     }
 
     /// The whole checked block that begins at `at`, header included: for copying a run or sending it.
     pub fn raw_block(&self, at: u64) -> Result<Bytes, EngineError> {
-        self.first_good(|copy| self.read_whole_block(copy, at))
+        self.first_good(|copy| self.read_whole_block(copy, at, CACHED))
     }
 
     /// Checks the block at `at` in every copy and notes damage. Returns where the next block begins.
@@ -256,8 +261,8 @@ impl Run {
         let copies = self.copies.read().len();
         let read: Vec<_> = (0..copies)
             .map(|copy| {
-                let read = self.read_whole_block(copy, at);
-                read.or_else(|_| self.read_whole_block(copy, at))
+                let read = || self.read_whole_block(copy, at, UNCACHED);
+                read().or_else(|_| read())
             })
             .collect();
         let good = read.iter().find_map(|block| block.as_ref().ok());

@@ -27,7 +27,7 @@ use super::place::{Item, Place, Position, Stream};
 use super::queue::{Completion, Job};
 use super::reader;
 use super::record::{self, Draft, Subject};
-use super::segment::io_error;
+use super::segment::{Segment, io_error, usable_length};
 use super::shared::{Shared, WrittenItems};
 
 /// Knows which items are live. The table of places does.
@@ -89,23 +89,31 @@ const BYTES_PER_STEP: usize = 1 << 20;
 
 /// All segments, ascending.
 pub(super) fn segments(shared: &Shared) -> Vec<SegmentInfo> {
+    let of_stream = |stream| {
+        let files = shared.segments.files(stream).into_iter();
+        files.map(move |(number, file)| info(shared, stream, number, usable_length(file.length)))
+    };
+    Stream::ALL.into_iter().flat_map(of_stream).collect()
+}
+
+fn info(shared: &Shared, stream: Stream, number: u32, length: u32) -> SegmentInfo {
     let floor = Position(shared.floor.load(Ordering::Acquire));
-    let mut all = Vec::new();
-    for stream in Stream::ALL {
-        let current = shared.stream(stream).spare.current();
-        for number in shared.segments.numbers(stream) {
-            if let Some(segment) = shared.segments.get(stream, number) {
-                all.push(SegmentInfo {
-                    stream,
-                    number,
-                    length: segment.length,
-                    open: number >= current,
-                    needed: stream == Stream::Meta && number >= floor.segment(),
-                });
-            }
-        }
+    SegmentInfo {
+        stream,
+        number,
+        length,
+        open: number >= shared.stream(stream).spare.current(),
+        needed: match stream {
+            Stream::Meta => number >= floor.segment(),
+            Stream::Blob => shared.unindexed.lock().contains(&number),
+        },
     }
-    all
+}
+
+/// Whether a segment is sealed, and no group needs records in it.
+fn is_deletable(shared: &Shared, stream: Stream, number: u32) -> bool {
+    let info = info(shared, stream, number, 0);
+    !info.open && !info.needed
 }
 
 /// See `Log::victims`. The live items must also leave room for one more record, because so much may stay unused at
@@ -161,6 +169,9 @@ pub(super) async fn empty(
                 }
                 // It was moved or dropped meanwhile.
                 Err(ReadError::Gone) => {}
+                Err(ReadError::Unavailable(why)) => {
+                    return Err(LogError::io(format!("reading {place}"), &*why));
+                }
                 // One bad sector must not keep the rest of the segment from moving.
                 Err(ReadError::Damaged(what) | ReadError::Io(what)) => {
                     moved.damaged.push((item, what.to_string()));
@@ -214,27 +225,17 @@ pub(super) fn append_items(
 
 /// See `Log::unlink`.
 pub(super) async fn unlink(shared: &Shared, stream: Stream, number: u32) -> Result<bool, LogError> {
-    let wanted = |info: &SegmentInfo| (info.stream, info.number) == (stream, number);
-    let free = segments(shared)
-        .iter()
-        .any(|info| wanted(info) && !info.open && !info.needed);
-    let Some(segment) = free
-        .then(|| shared.segments.remove(stream, number))
-        .flatten()
-    else {
+    if !is_deletable(shared, stream, number) || !shared.segments.remove(stream, number) {
         return Ok(false);
-    };
-    // Current readers keep the file open, and can still read it.
-    let io = |error: std::io::Error| io_error("deleting", &segment.path, error);
-    shared.disk.remove(&segment.path).map_err(io)?;
-    shared.disk.sync_dir(&shared.dir).await.map_err(io)?;
-    if let Some(oldest) = shared.segments.numbers(stream).first() {
-        shared
-            .stream(stream)
-            .batch_starts
-            .lock()
-            .forget_before(*oldest);
     }
+    // Current readers keep the file open, and can still read it.
+    let path = shared.dir.join(Segment::name(stream, number));
+    let io = |error: std::io::Error| io_error("deleting", &path, error);
+    match shared.disk.remove(&path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(io(error)),
+        _ => {}
+    }
+    shared.disk.sync_dir(&shared.dir).await.map_err(io)?;
     shared.wake_keeper.notify_one();
     Ok(true)
 }

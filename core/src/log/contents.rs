@@ -12,7 +12,8 @@ use super::window::Window;
 /// See `Log::contents_blocking`.
 pub(super) fn list(shared: &Shared, stream: Stream, number: u32) -> Vec<(Item, Position)> {
     let mut items = Vec::new();
-    let Some(segment) = shared.segments.get(stream, number) else {
+    let Ok(Some(segment)) = (shared.segments).open(&*shared.disk, &shared.dir, stream, number)
+    else {
         return items;
     };
     let mut window = Window::new(&segment, stream);

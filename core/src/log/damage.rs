@@ -7,6 +7,7 @@
 use std::fmt;
 
 use super::entry::LogState;
+use super::loss::LostSegment;
 use super::place::{Item, Position, Stream};
 use crate::ids::GroupId;
 
@@ -43,6 +44,18 @@ pub struct Damage {
     pub what: String,
 }
 
+impl Damage {
+    /// Damage to a segment file that cost no records.
+    pub(super) fn of_file(stream: Stream, number: u32, what: impl Into<String>) -> Damage {
+        Damage {
+            stream,
+            position: Position::new(number, 0),
+            scope: DamageScope::Nobody,
+            what: what.into(),
+        }
+    }
+}
+
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}: {}", self.stream, self.position, self.what)
@@ -67,6 +80,10 @@ pub struct Recovered {
     pub groups: Vec<(GroupId, LogState)>,
     /// Damaged spots, in the order of the streams. `Log::group_damage` tells what still affects a group.
     pub damage: Vec<Damage>,
+    /// Lost segments among those that recovery had to read. Which items they held is not known.
+    pub lost: Vec<LostSegment>,
+    /// Files other than segments that were written again, a line each.
+    pub repaired: Vec<String>,
     pub ends: Vec<StreamEnd>,
     /// Payloads of truncated entries. The table of places may still have them, because their places are forgotten
     /// after the truncation, and a crash may have come in between.

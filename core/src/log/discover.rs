@@ -1,158 +1,209 @@
-//! Finds the segments of a log, and where recovery must begin to read.
+//! Finds and opens the segments of a log, and decides where recovery must begin to read.
 //!
 //! Always true:
-//! * a segment of another log, or under a wrong name, stops the start;
+//! * a listing opens no segment, so the time of a start does not depend on how many there are;
+//! * a segment of another log, or under a wrong name, is never read as one of this log;
 //! * recovery begins at or before the first record that is still needed. If the standing records that tell its
 //!   position do not verify, recovery begins with the oldest segment.
 
-use std::path::Path;
-use std::sync::Arc;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
 use super::batch::{self, BatchHeader};
 use super::checksum::crc32c;
-use super::damage::{Damage, DamageScope, Recovered};
+use super::damage::Damage;
 use super::error::LogError;
 use super::ledger::Standing;
 use super::place::{Position, Stream};
 use super::record::{self, RecordHeader, Subject};
-use super::recovery::{LogDir, SegmentsByNumber};
-use super::segment::{FIRST_BATCH, HeaderPage, Segment, SegmentHeader, io_error};
+use super::recovery::{FileLengths, LogDir};
+use super::segment::{FIRST_BATCH, HeaderPage, Segment, SegmentHeader, io_error, usable_length};
 use super::window::Window;
-use crate::env::disk::{Disk, Open};
+use crate::env::disk::{Disk, File, Open};
 use crate::env::random;
 
-/// Opens all segments. A log without any gets a new id.
-pub(super) async fn find_segments(
+/// The files in a log directory.
+#[derive(Default)]
+pub(super) struct Listing {
+    /// By stream.
+    pub segments: [FileLengths; 2],
+    /// Segments that were being created or renamed.
+    pub drafts: Vec<PathBuf>,
+}
+
+pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Listing, LogError> {
+    let mut listing = Listing::default();
+    let entries = disk.list(dir);
+    for entry in entries.map_err(|error| io_error("listing", dir, error))? {
+        if let Some((stream, number)) = Segment::parse(&entry.path) {
+            listing.segments[stream.at()].insert(number, entry.len);
+        } else if entry.path == Segment::draft(&entry.path) {
+            listing.drafts.push(entry.path);
+        }
+    }
+    Ok(listing)
+}
+
+/// The id of a log without a manifest, from the newest intact segment header. A log without segments gets a new one.
+pub(super) fn log_id(disk: &dyn Disk, dir: &Path, listing: &Listing) -> Result<u64, LogError> {
+    for stream in Stream::ALL {
+        for number in listing.segments[stream.at()].keys().rev() {
+            let path = dir.join(Segment::name(stream, *number));
+            let page = disk
+                .open(&path, Open::Read)
+                .and_then(|file| header_page(&*file));
+            let page = page.map_err(|error| io_error("opening", &path, error))?;
+            match page {
+                HeaderPage::Good(header) | HeaderPage::Half(header) => return Ok(header.log_id),
+                HeaderPage::Newer { version } => {
+                    return Err(OpenError::Newer { path, version }.into());
+                }
+                HeaderPage::Bad => {}
+            }
+        }
+    }
+    if listing.segments.iter().all(FileLengths::is_empty) {
+        return Ok(random::u64());
+    }
+    let step = format!("opening the log in {}", dir.display());
+    Err(LogError::io(step, "no segment has a readable header"))
+}
+
+fn header_page(file: &dyn File) -> io::Result<HeaderPage> {
+    // Read-ahead would bring space that was never written into the page cache, and the file system would then call it written.
+    file.expect_random_reads();
+    let mut page = vec![0; FIRST_BATCH as usize];
+    file.read_at(&mut page, 0)?;
+    Ok(SegmentHeader::of_page(&page))
+}
+
+/// An open segment, and what its header says about the file.
+pub(super) struct InspectedSegment {
+    pub segment: Segment,
+    /// The length of a file that is shorter than it was created.
+    pub truncated_to: Option<u64>,
+    pub header_damaged: bool,
+}
+
+pub(super) enum OpenError {
+    Io {
+        path: PathBuf,
+        cause: io::Error,
+    },
+    /// The file is a valid segment, but not this one.
+    Foreign {
+        path: PathBuf,
+        what: String,
+    },
+    Newer {
+        path: PathBuf,
+        version: u8,
+    },
+}
+
+impl From<OpenError> for LogError {
+    fn from(error: OpenError) -> LogError {
+        match error {
+            OpenError::Io { path, cause } => io_error("opening", &path, cause),
+            OpenError::Foreign { path, what } => {
+                LogError::io(format!("opening {}", path.display()), what.as_str())
+            }
+            OpenError::Newer { path, version } => LogError::Newer {
+                place: path.display().to_string().into(),
+                what: format!("a segment of version {version}").into(),
+            },
+        }
+    }
+}
+
+/// Opens a segment and checks its header. Changes nothing.
+pub(super) fn open_segment(
     disk: &dyn Disk,
     dir: &Path,
-    recovered: &mut Recovered,
-) -> Result<(u64, [SegmentsByNumber; 2]), LogError> {
-    let mut found = [SegmentsByNumber::new(), SegmentsByNumber::new()];
-    let mut log_id = None;
-    let mut bad = Vec::new();
-    for entry in disk
-        .list(dir)
-        .map_err(|error| io_error("listing", dir, error))?
-    {
-        let path = &entry.path;
-        if path.extension().is_some_and(|extension| extension == "new") {
-            disk.remove(path)
-                .map_err(|error| io_error("removing", path, error))?;
-            continue;
-        }
-        let Some((stream, number)) = Segment::parse(path) else {
-            continue;
-        };
-        let io = |error: std::io::Error| io_error("opening", path, error);
-        let file = disk.open(path, Open::ReadWrite).map_err(io)?;
-        // Read-ahead would bring room that was never written into the page cache, and the file system would then call
-        // it written.
-        file.expect_random_reads();
-        let mut page = vec![0; FIRST_BATCH as usize];
-        file.read_at(&mut page, 0).map_err(io)?;
-        let foreign = |what: &str| LogError::io(format!("opening {}", path.display()), what);
-        let mut length = u32::try_from(entry.len).unwrap_or(u32::MAX) / 4096 * 4096;
-        match SegmentHeader::of_page(&page) {
-            HeaderPage::Newer { version } => {
-                return Err(LogError::Newer {
-                    place: path.display().to_string().into(),
-                    what: format!("a segment of version {version}").into(),
-                });
+    log_id: u64,
+    stream: Stream,
+    number: u32,
+    how: Open,
+) -> Result<InspectedSegment, OpenError> {
+    let path = dir.join(Segment::name(stream, number));
+    let opened = disk.open(&path, how);
+    let opened = opened.and_then(|file| Ok((header_page(&*file)?, file.len()?, file)));
+    let (page, file_length, file) = match opened {
+        Ok(opened) => opened,
+        Err(cause) => return Err(OpenError::Io { path, cause }),
+    };
+    let (length, is_truncated) = match page {
+        HeaderPage::Newer { version } => return Err(OpenError::Newer { path, version }),
+        HeaderPage::Good(header) | HeaderPage::Half(header) => {
+            if (header.stream, header.number) != (stream, number) {
+                let other = Segment::name(header.stream, header.number);
+                let what = format!("its header says that it is {other}");
+                return Err(OpenError::Foreign { path, what });
             }
-            HeaderPage::Bad => bad.push((stream, number)),
-            HeaderPage::Good(header) | HeaderPage::Half(header) => {
-                if (header.stream, header.number) != (stream, number) {
-                    let other = Segment::name(header.stream, header.number);
-                    return Err(foreign(&format!("its header says that it is {other}")));
-                }
-                if *log_id.get_or_insert(header.log_id) != header.log_id {
-                    return Err(foreign("it belongs to another log"));
-                }
-                if matches!(SegmentHeader::of_page(&page), HeaderPage::Half(_)) {
-                    bad.push((stream, number));
-                }
-                length = header.length;
+            if header.log_id != log_id {
+                let what = "it belongs to another log".to_owned();
+                return Err(OpenError::Foreign { path, what });
             }
+            (header.length, file_length < u64::from(header.length))
         }
-        let segment = Segment {
+        // Without a header, only a length that no segment can have reveals a truncation.
+        HeaderPage::Bad => {
+            let length = usable_length(file_length);
+            let is_possible = length > FIRST_BATCH && u64::from(length) == file_length;
+            (length, !is_possible)
+        }
+    };
+    Ok(InspectedSegment {
+        truncated_to: is_truncated.then_some(file_length),
+        header_damaged: !matches!(page, HeaderPage::Good(_)),
+        segment: Segment {
             stream,
             number,
             length,
-            path: path.clone(),
+            path,
             file,
-        };
-        found[stream.at()].insert(number, Arc::new(segment));
-    }
-    let none = found.iter().all(SegmentsByNumber::is_empty);
-    let log_id = match log_id {
-        Some(log_id) => log_id,
-        None if none => random::u64(),
-        None => {
-            return Err(LogError::io(
-                format!("opening the log in {}", dir.display()),
-                "no segment has a readable header",
-            ));
-        }
-    };
-    for (stream, number) in bad {
-        let Some(segment) = found[stream.at()].get(&number) else {
-            continue;
-        };
-        repair_header(segment, log_id).await?;
-        recovered.damage.push(Damage {
-            stream,
-            position: Position::new(number, 0),
-            scope: DamageScope::Nobody,
-            what: "the header page of a segment".to_owned(),
-        });
-    }
-    Ok((log_id, found))
+        },
+    })
 }
 
 /// Writes a damaged header page again. The file name and the other segments have all its fields.
-async fn repair_header(segment: &Segment, log_id: u64) -> Result<(), LogError> {
-    let header = SegmentHeader {
-        stream: segment.stream,
-        number: segment.number,
-        length: segment.length,
-        log_id,
-    };
-    let io = |error: std::io::Error| io_error("repairing the header of", &segment.path, error);
-    segment
-        .file
-        .write_at(&[header.page()], 0)
-        .await
-        .map_err(io)?;
-    segment.file.sync_data().await.map_err(io)
+pub(super) async fn repair_header(segment: &Segment, log_id: u64) -> Result<Damage, LogError> {
+    let io = |error: io::Error| io_error("repairing the header of", &segment.path, error);
+    let page = [segment.header(log_id).page()];
+    segment.file.write_at(&page, 0).await.map_err(io)?;
+    segment.file.sync_data().await.map_err(io)?;
+    let what = "the header page of a segment";
+    Ok(Damage::of_file(segment.stream, segment.number, what))
 }
 
 /// `at`, which is the start of a batch, or the first batch behind it if its segment is gone.
-pub(super) fn first_batch_from(segments: &SegmentsByNumber, at: Position) -> Position {
+pub(super) fn first_batch_from(segments: &FileLengths, at: Position) -> Position {
     let wanted = at.max(Position::new(1, FIRST_BATCH));
     match segments.range(wanted.segment()..).next() {
         Some((number, _)) if *number == wanted.segment() => {
             wanted.max(Position::new(*number, FIRST_BATCH))
         }
         Some((number, _)) => Position::new(*number, FIRST_BATCH),
-        // No segment is left at or behind it: begin with the oldest.
+        // No segment is left at or after it: begin with the newest.
         None => segments
             .keys()
-            .next()
-            .map_or(wanted, |first| Position::new(*first, FIRST_BATCH)),
+            .next_back()
+            .map_or(wanted, |last| Position::new(*last, FIRST_BATCH)),
     }
 }
 
 /// Where recovery begins to read the meta stream: at or before the first record that is still needed.
 pub(super) fn meta_start(
     log_dir: &LogDir<'_>,
-    meta: &SegmentsByNumber,
+    meta: &FileLengths,
     complete: Position,
 ) -> Result<Position, LogError> {
-    for (number, segment) in meta.iter().rev() {
+    for number in meta.keys().rev() {
         let here = Position::new(*number, FIRST_BATCH);
-        match standing_at_start(log_dir, segment)? {
+        let segment = log_dir.open(Stream::Meta, *number)?.segment;
+        match standing_at_start(log_dir, &segment)? {
             // A spare, or its first batch is damaged. The standing records of an earlier segment begin further back,
             // but are right, too.
             None => continue,

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
+use super::loss::LostSegment;
 use crate::ids::GroupId;
 
 /// Can be cloned, because one failed fsync fails every caller that waits.
@@ -45,9 +46,29 @@ pub enum LogError {
         #[source]
         cause: Cause,
     },
+    /// Segments with votes or unpurged entries of these groups are lost. Nothing was changed.
+    #[error("{}", describe_lost(segments))]
+    SegmentsLost {
+        segments: Arc<[LostSegment]>,
+        groups: Arc<[GroupId]>,
+    },
     /// An intact record, batch or segment of a kind or version that only a newer program knows. Nothing was changed.
     #[error("{place} holds {what}, which a newer minikv wrote; start that one")]
     Newer { place: Arc<str>, what: Arc<str> },
+}
+
+/// Names the first few.
+fn describe_lost(segments: &[LostSegment]) -> String {
+    const NAMED: usize = 3;
+    let mut parts: Vec<String> = segments
+        .iter()
+        .take(NAMED)
+        .map(|one| one.to_string())
+        .collect();
+    if segments.len() > NAMED {
+        parts.push(format!("{} more segments are lost", segments.len() - NAMED));
+    }
+    parts.join(", ")
 }
 
 impl LogError {
@@ -110,6 +131,9 @@ pub enum ReadError {
     /// The segment was deleted, because compaction moved the item. Look up its place again, once.
     #[error("the segment is gone")]
     Gone,
+    /// The process cannot open the segment now. That says nothing about the item.
+    #[error("cannot open the segment: {0}")]
+    Unavailable(Arc<str>),
     #[error("read failed: {0}")]
     Io(Arc<str>),
 }

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 
 use super::admission::{Permit, Room};
 use super::ballast::{self, OverlayLoan};
+use super::catalog::Catalog;
 use super::compaction::{self, Liveness, Moved, SegmentInfo};
 use super::damage::{FoundItem, Recovered};
 use super::error::{LogError, ReadError};
@@ -25,7 +26,7 @@ use super::queue::{Ack, Completion, Job};
 use super::reader;
 use super::record::{Draft, Subject};
 use super::recovery;
-use super::segment::{FIRST_BATCH, Segments, io_error};
+use super::segment::{FIRST_BATCH, io_error};
 use super::shared::{Cell, Shared, StreamState, WrittenItems};
 use super::writer::Writer;
 use crate::env::task::{self, JoinHandle};
@@ -92,14 +93,16 @@ impl Log {
             ..options
         };
         let complete = [complete.meta, complete.blob];
-        let opened = recovery::recover(&*disk, dir, lengths, complete).await?;
+        let opened = recovery::recover(&*disk, dir, &options, lengths, complete).await?;
 
-        let segments = Segments::default();
-        opened
-            .segments
-            .into_iter()
-            .for_each(|segment| segments.insert(segment));
+        let segments = Catalog::new(options.open_segments);
+        for (stream, number, file) in opened.segments {
+            segments.insert_closed(stream, number, file);
+        }
         let [meta, blob] = opened.tails;
+        for tail in [&meta, &blob] {
+            segments.insert(Arc::clone(&tail.segment));
+        }
         let state = |batch_starts, number, offset, spare| {
             StreamState::new(batch_starts, Position::new(number, offset), spare)
         };
@@ -123,7 +126,7 @@ impl Log {
             dir,
             options,
             lengths,
-            opened.log_id,
+            opened.manifest,
             segments,
             streams,
         );
@@ -133,6 +136,7 @@ impl Log {
             (group, Arc::new(Cell::new(log, Arc::clone(&shared.cached))))
         });
         *shared.groups.write() = cells.collect();
+        *shared.unindexed.lock() = opened.unindexed;
         let here = Position::new(meta.segment.number, FIRST_BATCH);
         let floor = opened.ledger.floor().unwrap_or(here).min(here);
         shared.floor.store(floor.0, Ordering::Release);
@@ -245,6 +249,11 @@ impl Log {
     /// Reads and verifies an item. It does not block the thread.
     pub async fn read(&self, place: Place, item: &Item) -> Result<Bytes, ReadError> {
         reader::read(&self.shared, place, item).await
+    }
+
+    /// As `read`, but from the device instead of the page cache.
+    pub async fn read_uncached(&self, place: Place, item: &Item) -> Result<Bytes, ReadError> {
+        reader::read_uncached(&self.shared, place, item).await
     }
 
     /// As `read`, but it may block.
@@ -436,7 +445,11 @@ impl Log {
         stream: Stream,
         number: u32,
     ) -> Arc<super::segment::Segment> {
-        let segment = self.shared.segments.get(stream, number);
-        segment.expect("a test names a segment that is there")
+        let Shared { disk, dir, .. } = &*self.shared;
+        let segment = self.shared.segments.open(&**disk, dir, stream, number);
+        segment
+            .ok()
+            .flatten()
+            .expect("a test names a segment that is there")
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::growth::SegmentLengths;
 use super::place::Stream;
+use crate::ids::GroupId;
 
 /// When written batches are made durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -15,6 +16,16 @@ pub enum FsyncPolicy {
     Interval(Duration),
     /// Whenever the operating system does it. Votes still wait for their fsync.
     Never,
+}
+
+/// What recovery does when a lost segment held votes or unpurged entries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum IfRecordsLost {
+    /// Marks the affected groups as damaged and continues the log. Putting the segment back afterwards does not undo the loss.
+    #[default]
+    MarkGroups,
+    /// Fails with `LogError::SegmentsLost` and changes nothing, so that the segment can still be put back.
+    Fail,
 }
 
 /// The default is right for production.
@@ -42,6 +53,12 @@ pub struct LogOptions {
     /// Bytes of chunk frames on their way to the disk before `admit` makes callers wait.
     pub blob_queue_bytes: u32,
     pub space_check_interval: Duration,
+    /// Sealed segments that are kept open for reading.
+    pub open_segments: usize,
+    /// Groups that may have written to the log. If its end is lost, they are marked as damaged even if no remaining record names
+    /// them.
+    pub groups: Vec<GroupId>,
+    pub if_records_lost: IfRecordsLost,
 }
 
 impl Default for LogOptions {
@@ -59,6 +76,9 @@ impl Default for LogOptions {
             meta_queue_bytes: 32 << 20,
             blob_queue_bytes: 64 << 20,
             space_check_interval: Duration::from_secs(1),
+            open_segments: 256,
+            groups: Vec::new(),
+            if_records_lost: IfRecordsLost::default(),
         }
     }
 }

@@ -15,15 +15,53 @@ use super::checksum::crc32c;
 use super::entry::{EntryPart, LogEntry};
 use super::error::{LogError, ReadError};
 use super::group_log::OnDisk;
+use super::loss::SegmentFault;
 use super::place::{Item, Place, Position, Stream};
 use super::record::{HEADER, RecordHeader, Subject};
-use super::segment::Segment;
+use super::segment::{Segment, is_out_of_resources};
 use super::shared::Shared;
 use crate::env::task;
 use crate::ids::GroupId;
 
 /// Entries that lie close together are read with one call, up to this length.
 const SPAN: u32 = 256 << 10;
+
+/// Opens a segment without blocking the thread. `None`: it does not exist.
+async fn open(
+    shared: &Arc<Shared>,
+    stream: Stream,
+    number: u32,
+) -> io::Result<Option<Arc<Segment>>> {
+    if let Some(segment) = shared.segments.cached(stream, number) {
+        return Ok(Some(segment));
+    }
+    let shared = Arc::clone(shared);
+    task::blocking(move || {
+        shared
+            .segments
+            .open(&*shared.disk, &shared.dir, stream, number)
+    })
+    .await
+}
+
+fn io_failed(error: io::Error) -> ReadError {
+    ReadError::Io(error.to_string().into())
+}
+
+/// As `bytes_at`, but from the device.
+async fn uncached_bytes_at(
+    shared: &Shared,
+    segment: &Segment,
+    at: u32,
+    len: usize,
+) -> io::Result<Bytes> {
+    let (mut buf, file) = (shared.buffers.take(len), Arc::clone(&segment.file));
+    task::blocking(move || {
+        let read = file.read_uncached_at(buf.room(), u64::from(at))?;
+        Ok(buf.filled(read))
+    })
+    .await
+}
 
 /// Reads `len` bytes at offset `at` without blocking the thread.
 async fn bytes_at(shared: &Shared, segment: &Segment, at: u32, len: usize) -> io::Result<Bytes> {
@@ -43,21 +81,24 @@ async fn bytes_at(shared: &Shared, segment: &Segment, at: u32, len: usize) -> io
 }
 
 #[cfg(feature = "planted")]
-pub(super) async fn read_unverified(shared: &Shared, place: Place) -> Result<Bytes, ReadError> {
-    let (segment, len) = find(shared, place)?;
+pub(super) async fn read_unverified(
+    shared: &Arc<Shared>,
+    place: Place,
+) -> Result<Bytes, ReadError> {
+    let (segment, len) = find(shared, place).await?;
     let bytes = bytes_at(shared, &segment, place.position.offset(), len).await;
-    let bytes = bytes.map_err(|error| ReadError::Io(error.to_string().into()))?;
+    let bytes = bytes.map_err(io_failed)?;
     Ok(bytes.slice(HEADER..))
 }
 
 /// See `Log::matches_checksum`.
 pub(super) async fn matches_checksum(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     place: Place,
     item: &Item,
     bytes: &Bytes,
 ) -> Option<bool> {
-    let (segment, _) = find(shared, place).ok()?;
+    let (segment, _) = find(shared, place).await.ok()?;
     let head = bytes_at(shared, &segment, place.position.offset(), HEADER)
         .await
         .ok()?;
@@ -87,9 +128,26 @@ fn verify(bytes: Bytes, place: Place, item: &Item) -> Result<Bytes, ReadError> {
     Ok(payload)
 }
 
-fn find(shared: &Shared, place: Place) -> Result<(Arc<Segment>, usize), ReadError> {
-    let segment = shared.segments.get(place.stream, place.position.segment());
-    let segment = segment.ok_or(ReadError::Gone)?;
+/// The segment of a place, and the length of its record.
+async fn find(shared: &Arc<Shared>, place: Place) -> Result<(Arc<Segment>, usize), ReadError> {
+    within(
+        open(shared, place.stream, place.position.segment()).await,
+        place,
+    )
+}
+
+fn within(
+    opened: io::Result<Option<Arc<Segment>>>,
+    place: Place,
+) -> Result<(Arc<Segment>, usize), ReadError> {
+    let segment = opened.map_err(|error| {
+        if is_out_of_resources(&error) {
+            ReadError::Unavailable(error.to_string().into())
+        } else {
+            io_failed(error)
+        }
+    });
+    let segment = segment?.ok_or(ReadError::Gone)?;
     let len = HEADER + place.len as usize;
     // The table of places may be damaged, too.
     if u64::from(place.position.offset()) + len as u64 > u64::from(segment.length) {
@@ -100,11 +158,39 @@ fn find(shared: &Shared, place: Place) -> Result<(Arc<Segment>, usize), ReadErro
     Ok((segment, len))
 }
 
-pub(super) async fn read(shared: &Shared, place: Place, item: &Item) -> Result<Bytes, ReadError> {
-    let (segment, len) = find(shared, place)?;
+/// Notes a truncated file as soon as a read fails there, so that it is reported once and not for every item.
+fn note_truncation(shared: &Shared, segment: &Segment) {
+    if let Ok(length) = segment.file.len()
+        && length < u64::from(segment.length)
+    {
+        let truncated = Some(SegmentFault::Truncated { length });
+        let catalog = &shared.segments;
+        catalog.update(segment.stream, segment.number, |file| {
+            file.fault = truncated
+        });
+    }
+}
+
+pub(super) async fn read(
+    shared: &Arc<Shared>,
+    place: Place,
+    item: &Item,
+) -> Result<Bytes, ReadError> {
+    let (segment, len) = find(shared, place).await?;
     let bytes = bytes_at(shared, &segment, place.position.offset(), len).await;
-    let bytes = bytes.map_err(|error| ReadError::Io(error.to_string().into()))?;
-    verify(bytes, place, item)
+    verify(bytes.map_err(io_failed)?, place, item)
+        .inspect_err(|_| note_truncation(shared, &segment))
+}
+
+pub(super) async fn read_uncached(
+    shared: &Arc<Shared>,
+    place: Place,
+    item: &Item,
+) -> Result<Bytes, ReadError> {
+    let (segment, len) = find(shared, place).await?;
+    let bytes = uncached_bytes_at(shared, &segment, place.position.offset(), len).await;
+    verify(bytes.map_err(io_failed)?, place, item)
+        .inspect_err(|_| note_truncation(shared, &segment))
 }
 
 pub(super) fn read_blocking(
@@ -112,19 +198,32 @@ pub(super) fn read_blocking(
     place: Place,
     item: &Item,
 ) -> Result<Bytes, ReadError> {
-    let (segment, len) = find(shared, place)?;
+    let (stream, number) = (place.stream, place.position.segment());
+    let opened = shared
+        .segments
+        .open(&*shared.disk, &shared.dir, stream, number);
+    let (segment, len) = within(opened, place)?;
     let mut buf = BytesMut::zeroed(len);
     let read = segment
         .file
         .read_at(&mut buf, u64::from(place.position.offset()));
-    buf.truncate(read.map_err(|error| ReadError::Io(error.to_string().into()))?);
+    buf.truncate(read.map_err(io_failed)?);
     verify(buf.freeze(), place, item)
+}
+
+/// The meta segment that holds a position. `None`: it does not exist.
+async fn meta_segment(
+    shared: &Arc<Shared>,
+    at: Position,
+) -> Result<Option<Arc<Segment>>, LogError> {
+    let opened = open(shared, Stream::Meta, at.segment()).await;
+    opened.map_err(|error| LogError::io(format!("opening the log at {at}"), error))
 }
 
 /// Reads entries of a group, up to the first one that cannot be read. That is an error only if it is the very first.
 /// `wanted`: ascending.
 pub(super) async fn entries(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     group: GroupId,
     wanted: &[OnDisk],
     part: EntryPart,
@@ -142,7 +241,7 @@ pub(super) async fn entries(
 }
 
 async fn read_entries(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     group: GroupId,
     wanted: &[OnDisk],
     part: EntryPart,
@@ -162,7 +261,7 @@ async fn read_entries(
             return Err(damaged(first.id.index, "its record is lost"));
         }
         let start = first.slot.position;
-        let Some(segment) = shared.segments.get(Stream::Meta, start.segment()) else {
+        let Some(segment) = meta_segment(shared, start).await? else {
             // The entry was purged meanwhile, or the file is missing.
             let index = first.id.index;
             return Err(
@@ -219,7 +318,7 @@ fn spanned(wanted: &[OnDisk]) -> usize {
 
 /// Whether an entry is intact on the disk. It does not look into the cache.
 pub(super) async fn is_whole(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     group: GroupId,
     one: &OnDisk,
 ) -> Result<bool, LogError> {
@@ -227,10 +326,10 @@ pub(super) async fn is_whole(
     if start == Position::ZERO {
         return Ok(false);
     }
-    let Some(segment) = shared.segments.get(Stream::Meta, start.segment()) else {
+    let Some(segment) = meta_segment(shared, start).await? else {
         return Ok(false);
     };
-    let record = bytes_at(shared, &segment, start.offset(), len(one) as usize).await;
+    let record = uncached_bytes_at(shared, &segment, start.offset(), len(one) as usize).await;
     let record = record
         .map_err(|error| LogError::io(format!("reading {}", segment.path.display()), error))?;
     Ok(verify_entry(&record, group, one, EntryPart::Whole).is_ok())

@@ -3,24 +3,33 @@
 //! Always true:
 //! * the bytes from D to the cut are written again, unchanged and in place, and fsynced before anything follows them;
 //! * nothing is written to a segment before its name is durable;
+//! * after a lost tail the stream continues in a new segment, so no position is used twice and the evidence of the loss remains;
 //! * the opening batch is the first one with its incarnation, and is durable before the next.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::ballast::BALLAST;
 use super::batch::{self, BatchSequence};
 use super::checksum::Stamp;
-use super::damage::StreamEnd;
+use super::damage::{Recovered, StreamEnd};
+use super::discover::repair_header;
 use super::error::LogError;
 use super::place::{Position, Stream};
 use super::record::Draft;
-use super::recovery::{LogDir, SegmentsByNumber};
+use super::recovery::{FileLengths, LogDir, ScannedStream};
 use super::scan::ScanEnd;
-use super::segment::{CreateError, FIRST_BATCH, Segment, SegmentHeader, io_error};
+use super::segment::{CreateError, FIRST_BATCH, Segment, SegmentHeader, copy_range, io_error};
 use super::shared::BatchStarts;
 
-/// The tail is read and written again in pieces of this length.
-const PIECE: usize = 1 << 20;
+/// By how much the incarnation jumps after a lost tail. The lost segments may be put back later, and their batches must then still
+/// precede the new ones.
+const LOST_INCARNATIONS: u32 = 1 << 10;
+/// The same for the number of a batch.
+const LOST_BATCHES: u64 = 1 << 40;
+
+/// The open segments at the end of one stream.
+type SegmentsByNumber = BTreeMap<u32, Arc<Segment>>;
 
 /// The end of a recovered stream, for its writer.
 pub(super) struct Tail {
@@ -31,30 +40,45 @@ pub(super) struct Tail {
     pub spare: Option<Arc<Segment>>,
 }
 
+/// Updates `files` with the segments that it creates and removes. The spare is not among them afterwards.
 pub(super) async fn resume(
     log_dir: &LogDir<'_>,
-    stream: Stream,
-    segments: &mut SegmentsByNumber,
-    end: ScanEnd,
-    mut batch_starts: BatchStarts,
+    files: &mut FileLengths,
+    scanned: ScannedStream,
     standing: &[Draft],
-    ends: &mut Vec<StreamEnd>,
+    recovered: &mut Recovered,
 ) -> Result<Tail, LogError> {
-    let rewritten = rewrite(segments, &end).await?;
-    name_unused_again(log_dir, segments, end.position).await?;
-    ends.push(StreamEnd {
+    repair_files(log_dir, files, &scanned, recovered).await?;
+    let ScannedStream {
         stream,
-        position: end.position,
+        end,
+        mut batch_starts,
+        newest,
+        losses,
+    } = scanned;
+    let mut segments = SegmentsByNumber::new();
+    for (number, _) in files.split_off(&end.durable_end.segment()) {
+        segments.insert(number, Arc::new(log_dir.open(stream, number)?.segment));
+    }
+    let segments = &mut segments;
+    let rewritten = rewrite(segments, &end).await?;
+    let after_loss = losses.tail.map(|lost| Position::new(lost + 1, FIRST_BATCH));
+    let position = after_loss.unwrap_or(end.position);
+    let unused = position.segment() + u32::from(position.offset() > FIRST_BATCH);
+    name_unused_again(log_dir, segments, unused.max(newest + 1)).await?;
+    recovered.ends.push(StreamEnd {
+        stream,
+        position,
         rewritten,
         torn: end.torn,
     });
 
-    let incarnation = end.incarnation + 1;
+    let incarnation = end.incarnation + after_loss.map_or(1, |_| LOST_INCARNATIONS);
     let mut sequence = BatchSequence {
         stream,
         stamp: Stamp::of(log_dir.log_id, incarnation),
         incarnation,
-        number: end.number + 1,
+        number: end.number + after_loss.map_or(1, |_| LOST_BATCHES),
     };
     let flags = batch::OPENING
         | if stream == Stream::Meta {
@@ -62,16 +86,16 @@ pub(super) async fn resume(
         } else {
             0
         };
-    let mut at = end.position;
-    let mut durable_end = end.position;
+    let mut at = position;
+    let mut durable_end = position;
     let length = |at| batch::lay_out(&sequence, flags, at, at, standing.iter()).length as usize;
     let room = |at: Position, segments: &SegmentsByNumber| {
         segments
             .get(&at.segment())
             .map_or(0, |s| s.length.saturating_sub(at.offset()) as usize)
     };
-    if !end.any && room(at, segments) == 0 {
-        // A new stream without a segment.
+    if after_loss.is_some() || (!end.any && room(at, segments) == 0) {
+        // The segment after the lost ones, or the first one of a new stream.
         at = Position::new(at.segment(), FIRST_BATCH);
         next_segment(log_dir, stream, segments, at.segment()).await?;
     } else if end.sealed || room(at, segments) < length(at) + batch::EMPTY {
@@ -90,6 +114,10 @@ pub(super) async fn resume(
     sequence.number += 1;
 
     let spare = take_spare(log_dir, segments, at.segment())?;
+    for (number, segment) in segments.iter() {
+        let io = |error: std::io::Error| io_error("opening", &segment.path, error);
+        files.insert(*number, segment.file.len().map_err(io)?);
+    }
     let segment = segments.get(&at.segment()).cloned();
     Ok(Tail {
         segment: segment.ok_or(LogError::Closed)?,
@@ -100,6 +128,46 @@ pub(super) async fn resume(
     })
 }
 
+/// Repairs the scanned files whose damage cost no records: headers, and truncation of bytes that were never used.
+async fn repair_files(
+    log_dir: &LogDir<'_>,
+    files: &mut FileLengths,
+    scanned: &ScannedStream,
+    recovered: &mut Recovered,
+) -> Result<(), LogError> {
+    let (stream, tail) = (scanned.stream, scanned.losses.tail);
+    let last_used = tail.unwrap_or(scanned.end.position.segment());
+    for (number, file) in &scanned.end.segments {
+        let is_current = tail.is_none() && *number == last_used;
+        let path = log_dir.dir.join(Segment::name(stream, *number));
+        let io = |error: std::io::Error| io_error("repairing", &path, error);
+        match file.truncated_to {
+            None if file.header_damaged => {
+                let segment = log_dir.open(stream, *number)?.segment;
+                let damage = repair_header(&segment, log_dir.log_id).await?;
+                recovered.damage.push(damage);
+                continue;
+            }
+            Some(_) if *number > last_used => {
+                log_dir.disk.remove(&path).map_err(io)?;
+                files.remove(number);
+            }
+            Some(_) if file.sealed || is_current => {
+                let segment = log_dir.open(stream, *number)?.segment;
+                let length = u64::from(segment.length);
+                segment.file.allocate(length).map_err(io)?;
+                segment.file.sync_data().await.map_err(io)?;
+                files.insert(*number, length);
+            }
+            _ => continue,
+        }
+        let name = Segment::name(stream, *number);
+        let what = format!("log/{name} was truncated, but lost no records; it was repaired");
+        recovered.repaired.push(what);
+    }
+    Ok(())
+}
+
 /// Writes the bytes from D to the cut again and fsyncs them. Returns how many.
 async fn rewrite(segments: &SegmentsByNumber, end: &ScanEnd) -> Result<u64, LogError> {
     crate::planted!("recovered-tail-not-fsynced" => return Ok(0));
@@ -108,7 +176,7 @@ async fn rewrite(segments: &SegmentsByNumber, end: &ScanEnd) -> Result<u64, LogE
         let Some(segment) = segments.get(&stop.segment()) else {
             continue;
         };
-        let mut from = match stop.segment().cmp(&end.durable_end.segment()) {
+        let from = match stop.segment().cmp(&end.durable_end.segment()) {
             std::cmp::Ordering::Less => continue,
             std::cmp::Ordering::Equal => end.durable_end.offset(),
             std::cmp::Ordering::Greater => FIRST_BATCH,
@@ -117,39 +185,25 @@ async fn rewrite(segments: &SegmentsByNumber, end: &ScanEnd) -> Result<u64, LogE
             continue;
         }
         let io = |error: std::io::Error| io_error("writing again", &segment.path, error);
-        while from < stop.offset() {
-            let mut piece = vec![0; PIECE.min((stop.offset() - from) as usize)];
-            let read = segment
-                .file
-                .read_at(&mut piece, u64::from(from))
-                .map_err(io)?;
-            if read < piece.len() {
-                return Err(io(std::io::ErrorKind::UnexpectedEof.into()));
-            }
-            rewritten += piece.len() as u64;
-            let at = u64::from(from);
-            from += piece.len() as u32;
-            segment
-                .file
-                .write_at(&[piece.into()], at)
-                .await
-                .map_err(io)?;
-        }
+        let file = &*segment.file;
+        copy_range(file, file, from..stop.offset())
+            .await
+            .map_err(io)?;
+        rewritten += u64::from(stop.offset() - from);
         segment.file.sync_data().await.map_err(io)?;
     }
     Ok(rewritten)
 }
 
-/// Makes the names of the segments that have nothing before `end` durable. The process that made them may have ended before it
+/// Makes the names of the segments from `first` on, which are unused, durable. The process that made them may have ended before it
 /// fsynced the directory, or because that failed. Another fsync alone would not save what a failed one has lost, so each name is given
 /// again. A crash in between leaves a draft, which the next start removes.
 async fn name_unused_again(
     log_dir: &LogDir<'_>,
     segments: &SegmentsByNumber,
-    end: Position,
+    first: u32,
 ) -> Result<(), LogError> {
     let LogDir { disk, dir, .. } = log_dir;
-    let first = end.segment() + u32::from(end.offset() > FIRST_BATCH);
     for (_, segment) in segments.range(first..) {
         let (path, draft) = (&segment.path, Segment::draft(&segment.path));
         let io = |error: std::io::Error| io_error("naming again", path, error);

@@ -15,15 +15,16 @@
 //! writing the tail again (`resume`).
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::batch::{self, BatchHeader, NotABatch, Row};
 use super::checksum::{Stamp, crc32c};
 use super::error::LogError;
+use super::loss::ScannedSegment;
 use super::place::{Position, Stream};
 use super::record::{self, NotARecord, RecordHeader, Subject};
+use super::recovery::{FileLengths, LogDir};
 use super::segment::{FIRST_BATCH, Segment, io_error};
 use super::window::Window;
 
@@ -94,10 +95,14 @@ pub(super) struct ScanEnd {
     pub any: bool,
     /// Where the batches of each segment end, the last one at `position`.
     pub ends: Vec<Position>,
+    /// Every segment from the start of the scan on.
+    pub segments: BTreeMap<u32, ScannedSegment>,
 }
 
 pub(super) struct Scan<'a> {
-    segments: &'a BTreeMap<u32, Arc<Segment>>,
+    log_dir: &'a LogDir<'a>,
+    files: &'a FileLengths,
+    segments: BTreeMap<u32, ScannedSegment>,
     pub(super) stream: Stream,
     pub(super) log_id: u64,
     /// Findings at or behind the `durable_end` so far, not reported yet.
@@ -123,15 +128,17 @@ struct Stop {
 
 impl<'a> Scan<'a> {
     pub(super) fn new(
-        segments: &'a BTreeMap<u32, Arc<Segment>>,
+        log_dir: &'a LogDir<'a>,
+        files: &'a FileLengths,
         stream: Stream,
-        log_id: u64,
         report: &'a mut dyn FnMut(Found) -> Result<(), LogError>,
     ) -> Scan<'a> {
         Scan {
-            segments,
+            log_dir,
+            files,
+            segments: BTreeMap::new(),
             stream,
-            log_id,
+            log_id: log_dir.log_id,
             held: VecDeque::new(),
             durable_end: Position::ZERO,
             number: 0,
@@ -152,7 +159,10 @@ impl<'a> Scan<'a> {
         let mut rest = false;
         // Bytes behind the last batch of a segment matter only if a later segment was written to.
         let mut gap: Option<(Position, Position)> = None;
-        for (number, segment) in self.segments.range(start.segment()..) {
+        for (number, _) in self.files.range(start.segment()..) {
+            // One at a time, because there may be more than the process can keep open.
+            let inspected = self.log_dir.open(self.stream, *number)?;
+            let segment = &inspected.segment;
             let first = match *number == start.segment() {
                 true => start.offset().max(FIRST_BATCH),
                 false => FIRST_BATCH,
@@ -161,6 +171,13 @@ impl<'a> Scan<'a> {
             let stop = self.segment(segment, &mut window, first, &mut gap)?;
             self.unreadable.append(&mut window.unreadable);
             self.scanned += window.read;
+            let scanned = ScannedSegment {
+                truncated_to: inspected.truncated_to,
+                header_damaged: inspected.header_damaged,
+                has_batches: stop.is_some(),
+                sealed: stop.as_ref().is_some_and(|stop| stop.sealed),
+            };
+            self.segments.insert(*number, scanned);
             match stop {
                 Some(stop) => {
                     end = Position::new(*number, stop.offset);
@@ -415,10 +432,10 @@ impl<'a> Scan<'a> {
 
     /// Reports the held findings up to the cut.
     fn finish(mut self, end: Position, sealed: bool, rest: bool) -> Result<ScanEnd, LogError> {
-        let mut cut = None;
+        let (mut cut, mut open) = (None, None);
         for found in std::mem::take(&mut self.held) {
             let at = found.position();
-            if found.is_bad() || !self.verifies(&found)? {
+            if found.is_bad() || !self.verifies(&found, &mut open)? {
                 crate::planted!("records-behind-a-torn-one-believed" => continue);
                 cut = Some(at);
                 break;
@@ -450,20 +467,24 @@ impl<'a> Scan<'a> {
             scanned: self.scanned,
             any: self.any,
             ends,
+            segments: self.segments,
         })
     }
 
-    /// Verifies the payload of a record of the blob stream, which the scan has not read.
-    fn verifies(&mut self, found: &Found) -> Result<bool, LogError> {
+    /// Verifies the payload of a record of the blob stream, which the scan has not read. `open`: the segment of the last call.
+    fn verifies(&mut self, found: &Found, open: &mut Option<Segment>) -> Result<bool, LogError> {
         let Found::Record { header, .. } = found else {
             return Ok(true);
         };
         if self.stream == Stream::Meta || header.payload_len == 0 {
             return Ok(true);
         }
-        let Some(segment) = self.segments.get(&header.position.segment()) else {
-            return Ok(false);
+        let number = header.position.segment();
+        let segment = match open.take().filter(|segment| segment.number == number) {
+            Some(segment) => segment,
+            None => self.log_dir.open(self.stream, number)?.segment,
         };
+        let segment = open.insert(segment);
         let mut window = Window::new(segment, self.stream);
         let good = self.parts(&mut window, header, true)?.2;
         self.unreadable.append(&mut window.unreadable);

@@ -13,17 +13,16 @@
 //!
 //! Elsewhere: when a segment is created (`keeper`), sealed (`writer`) and deleted (`compaction`).
 
-use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::RwLock;
+use rustix::io::Errno;
 
 use super::checksum::crc32c;
 use super::error::LogError;
-use super::growth::SegmentLengths;
 use super::place::Stream;
 use super::record::{u32_at, u64_at};
 use crate::env::disk::{Disk, File, Open};
@@ -164,6 +163,35 @@ impl Segment {
         dir: &Path,
         header: SegmentHeader,
     ) -> Result<Segment, CreateError> {
+        Segment::write_new(disk, dir, header, None).await
+    }
+
+    /// Creates this segment's file again from the first `used` bytes of the open one, which was deleted or truncated.
+    pub(super) async fn copy(
+        &self,
+        disk: &dyn Disk,
+        dir: &Path,
+        log_id: u64,
+        used: u32,
+    ) -> Result<Segment, CreateError> {
+        Segment::write_new(disk, dir, self.header(log_id), Some((&*self.file, used))).await
+    }
+
+    pub(super) fn header(&self, log_id: u64) -> SegmentHeader {
+        SegmentHeader {
+            stream: self.stream,
+            number: self.number,
+            length: self.length,
+            log_id,
+        }
+    }
+
+    async fn write_new(
+        disk: &dyn Disk,
+        dir: &Path,
+        header: SegmentHeader,
+        contents: Option<(&dyn File, u32)>,
+    ) -> Result<Segment, CreateError> {
         let path = dir.join(Segment::name(header.stream, header.number));
         let new = Segment::draft(&path);
         let written = async {
@@ -171,6 +199,9 @@ impl Segment {
             file.expect_random_reads();
             file.allocate(u64::from(header.length))?;
             file.write_at(&[header.page()], 0).await?;
+            if let Some((from, used)) = contents {
+                copy_range(from, &*file, FIRST_BATCH..used).await?;
+            }
             Ok(file)
         };
         let file = match written.await {
@@ -199,6 +230,23 @@ impl Segment {
     }
 }
 
+/// Writes a range of one file to the same range of another, or of the same one.
+pub(super) async fn copy_range(
+    from: &dyn File,
+    to: &dyn File,
+    range: Range<u32>,
+) -> io::Result<()> {
+    const PIECE: usize = 1 << 20;
+    for at in range.clone().step_by(PIECE) {
+        let mut piece = vec![0; PIECE.min((range.end - at) as usize)];
+        if from.read_at(&mut piece, u64::from(at))? < piece.len() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        to.write_at(&[piece.into()], u64::from(at)).await?;
+    }
+    Ok(())
+}
+
 #[derive(Debug)]
 pub(super) enum CreateError {
     /// The disk has no room. It can be tried again later.
@@ -220,38 +268,15 @@ pub(super) fn is_full(error: &io::Error) -> bool {
     )
 }
 
-/// All segments, for readers.
-#[derive(Default)]
-pub(super) struct Segments {
-    streams: [RwLock<BTreeMap<u32, Arc<Segment>>>; 2],
+/// Whether the process or the system has run out of file descriptors or memory.
+pub(super) fn is_out_of_resources(error: &io::Error) -> bool {
+    let errno = Errno::from_io_error(error);
+    matches!(errno, Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM))
 }
 
-impl Segments {
-    pub(super) fn insert(&self, segment: Arc<Segment>) {
-        self.streams[segment.stream.at()]
-            .write()
-            .insert(segment.number, segment);
-    }
-
-    pub(super) fn get(&self, stream: Stream, number: u32) -> Option<Arc<Segment>> {
-        self.streams[stream.at()].read().get(&number).cloned()
-    }
-
-    pub(super) fn remove(&self, stream: Stream, number: u32) -> Option<Arc<Segment>> {
-        self.streams[stream.at()].write().remove(&number)
-    }
-
-    /// Length of the next segment of either stream.
-    pub(super) fn next_length(&self, lengths: &SegmentLengths) -> u32 {
-        let streams = self.streams.each_ref().map(|stream| stream.read());
-        let newest_first = streams.iter().flat_map(|stream| stream.values().rev());
-        lengths.next(newest_first.map(|segment| segment.length))
-    }
-
-    /// Numbers of all segments of a stream, ascending.
-    pub(super) fn numbers(&self, stream: Stream) -> Vec<u32> {
-        self.streams[stream.at()].read().keys().copied().collect()
-    }
+/// The length of a segment whose file has this length.
+pub(super) fn usable_length(file_length: u64) -> u32 {
+    u32::try_from(file_length).unwrap_or(u32::MAX) / 4096 * 4096
 }
 
 /// Turns a disk error into ours, with the name of the file.

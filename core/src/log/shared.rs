@@ -7,7 +7,7 @@
 //! * after the first failure nothing is acknowledged any more, and everybody gets that failure;
 //! * `durable_end` of a stream only moves forward, and only after an fsync.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -19,15 +19,18 @@ use tokio::sync::Notify;
 use super::admission::{Admission, Room};
 use super::ballast::Ballast;
 use super::buffers::Buffers;
+use super::catalog::Catalog;
+use super::damage::Damage;
 use super::error::LogError;
 use super::fsync_times::FsyncTimes;
 use super::group_log::GroupLog;
 use super::growth::SegmentLengths;
+use super::manifest::{Manifest, OpenManifest};
 use super::metrics::Counters;
 use super::options::LogOptions;
 use super::place::{Place, Position, Stream};
 use super::queue::{Queue, Watermark};
-use super::segment::{FIRST_BATCH, Segment, Segments};
+use super::segment::{FIRST_BATCH, Segment};
 use super::spare::Spare;
 use crate::env::clock::{self, Instant};
 use crate::env::disk::Disk;
@@ -95,7 +98,12 @@ impl BatchStarts {
         known.map_or(first, |start| (*start).max(first))
     }
 
-    /// Forgets the batches before segment `number`.
+    #[cfg(test)]
+    pub(super) fn count(&self) -> usize {
+        self.starts.len()
+    }
+
+    /// Forgets the batches before segment `number`. That is always safe: it only makes `at_or_before` less exact.
     pub(super) fn forget_before(&mut self, number: u32) {
         while self
             .starts
@@ -161,6 +169,8 @@ pub(super) struct StreamState {
     /// Bytes left in the current segment.
     pub left: AtomicU32,
     pub spare: Spare<Segment>,
+    /// A segment whose file `file_check` found missing or truncated while it was being written. 0: none.
+    pub suspect: AtomicU32,
 }
 
 impl StreamState {
@@ -180,6 +190,7 @@ impl StreamState {
             fsync_times: FsyncTimes::new(clock::now()),
             left: AtomicU32::new(0),
             spare: Spare::new(durable_end.segment(), spare),
+            suspect: AtomicU32::new(0),
         }
     }
 
@@ -235,7 +246,14 @@ pub(super) struct Shared {
     pub options: LogOptions,
     pub lengths: SegmentLengths,
     pub log_id: u64,
-    pub segments: Segments,
+    pub manifest: OpenManifest,
+    pub segments: Catalog,
+    /// Blob segments that must not be deleted if they are put back, because only the next start can index their items.
+    pub unindexed: Mutex<BTreeSet<u32>>,
+    /// Held during a `file_check`.
+    pub checking: tokio::sync::Mutex<()>,
+    /// Damage to files that `file_check` has not reported yet.
+    pub unreported: Mutex<Vec<Damage>>,
     pub buffers: Buffers,
     streams: [StreamState; 2],
     pub groups: RwLock<BTreeMap<GroupId, Arc<Cell>>>,
@@ -261,8 +279,8 @@ impl Shared {
         dir: PathBuf,
         options: LogOptions,
         lengths: SegmentLengths,
-        log_id: u64,
-        segments: Segments,
+        manifest: Manifest,
+        segments: Catalog,
         streams: [StreamState; 2],
     ) -> Shared {
         Shared {
@@ -271,8 +289,12 @@ impl Shared {
             dir,
             options,
             lengths,
-            log_id,
+            log_id: manifest.log_id,
+            manifest: OpenManifest::new(manifest),
             segments,
+            unindexed: Mutex::default(),
+            checking: tokio::sync::Mutex::default(),
+            unreported: Mutex::default(),
             buffers: Buffers::default(),
             streams,
             groups: RwLock::default(),

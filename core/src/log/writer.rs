@@ -12,6 +12,8 @@
 //!   would succeed without them. The log has failed, and what was not acknowledged never will be;
 //! * a segment is sealed and fsynced before the next one is written to, and a meta segment begins with standing
 //!   records;
+//! * the manifest names a segment before anything in it is acknowledged as durable, and a segment that was deleted under the writer
+//!   is restored first;
 //! * on a full disk frames and moved items are refused. Entries and votes wait for room, because an error would end
 //!   their Raft instance; they are refused only when the log is closed;
 //! * an idle stream ends with an empty batch, whose header states up to where everything was durable.
@@ -25,6 +27,7 @@ use futures::FutureExt;
 
 use super::batch::{self, BatchSequence};
 use super::error::LogError;
+use super::file_check;
 use super::ledger::{Ledger, Standing};
 use super::options::FsyncPolicy;
 use super::place::{Position, Stream};
@@ -47,6 +50,8 @@ pub(super) struct Writer {
     shared: Arc<Shared>,
     stream: Stream,
     segment: Arc<Segment>,
+    /// The manifest names this segment.
+    in_manifest: bool,
     /// Of the next batch.
     offset: u32,
     sequence: BatchSequence,
@@ -79,6 +84,7 @@ impl Writer {
             stream: sequence.stream,
             shared,
             segment,
+            in_manifest: true,
             offset,
             sequence,
             ledger,
@@ -334,6 +340,7 @@ impl Writer {
         self.sequence.number += 1;
         self.unsynced = true;
         if sync {
+            self.secure_segment().await?;
             self.synced();
         }
         self.publish_room();
@@ -342,7 +349,7 @@ impl Writer {
 
     async fn sync(&mut self) -> Result<(), LogError> {
         if !self.unsynced {
-            return Ok(());
+            return self.restore_if_lost().await;
         }
         let state = self.shared.stream(self.stream);
         let began = clock::now();
@@ -351,8 +358,44 @@ impl Writer {
         state.end_io();
         state.synced(began.elapsed());
         result.map_err(|cause| write_failed("fsyncing", &self.segment, cause))?;
+        self.secure_segment().await?;
         self.synced();
         self.uncovered_since = Some(clock::now());
+        Ok(())
+    }
+
+    /// After an fsync, makes sure that the next start finds the segment or knows that it is lost.
+    async fn secure_segment(&mut self) -> Result<(), LogError> {
+        self.restore_if_lost().await?;
+        crate::planted!("new-segment-not-in-manifest" => return Ok(()));
+        if !self.in_manifest {
+            let state = self.shared.stream(self.stream);
+            state.begin_io(clock::now());
+            let manifest = &self.shared.manifest;
+            let advanced = manifest.advance(&self.shared, self.stream, self.segment.number);
+            let advanced = advanced.await;
+            state.end_io();
+            advanced.map_err(fatal)?;
+            self.in_manifest = true;
+        }
+        Ok(())
+    }
+
+    /// An fsync of a deleted file succeeds, but its bytes are gone when the process ends.
+    async fn restore_if_lost(&mut self) -> Result<(), LogError> {
+        let suspect = &self.shared.stream(self.stream).suspect;
+        if suspect.swap(0, Ordering::AcqRel) == self.segment.number
+            || self.segment.file.is_deleted()
+        {
+            self.restore().await?;
+        }
+        Ok(())
+    }
+
+    async fn restore(&mut self) -> Result<(), LogError> {
+        let restored = file_check::restore(&self.shared, &self.segment, self.offset);
+        self.segment = restored.await.map_err(fatal)?;
+        self.expect_appends();
         Ok(())
     }
 
@@ -393,14 +436,30 @@ impl Writer {
     async fn roll(&mut self) -> Result<(), LogError> {
         let seal = self.empty_batch(batch::SEALED);
         self.write(seal, true).await?;
+        self.segment.file.end_appends();
         let next = self.next_segment().await?;
         self.shared.segments.insert(Arc::clone(&next));
         self.segment = next;
-        self.expect_appends();
+        self.in_manifest = false;
         self.offset = FIRST_BATCH;
+        let length = self.segment.file.len();
+        let length = length.map_err(|cause| write_failed("opening", &self.segment, cause))?;
+        if length < u64::from(self.segment.length) {
+            self.restore().await?;
+        }
+        self.expect_appends();
         let state = self.shared.stream(self.stream);
         let position = self.position();
-        state.batch_starts.lock().note(position);
+        // Recovery never begins before the oldest unpurged entry, and seldom before the last segment of the blob stream.
+        let oldest_start = match self.stream {
+            Stream::Meta => Position(self.shared.floor.load(Ordering::Acquire)).segment(),
+            Stream::Blob => self.segment.number - 1,
+        };
+        {
+            let mut batch_starts = state.batch_starts.lock();
+            batch_starts.forget_before(oldest_start);
+            batch_starts.note(position);
+        }
         if self.stream == Stream::Meta {
             let drafts = standing_set(&self.ledger);
             let durable_end = state.durable_end();
@@ -570,5 +629,9 @@ fn places(stream: Stream, drafts: &[Draft], positions: &[Position]) -> Vec<super
 
 /// After this error nothing is known of the end of the stream.
 fn write_failed(step: &str, segment: &Segment, cause: std::io::Error) -> LogError {
-    LogError::Failed(io_error(step, &segment.path, cause).to_string().into())
+    fatal(io_error(step, &segment.path, cause))
+}
+
+fn fatal(error: LogError) -> LogError {
+    LogError::Failed(error.to_string().into())
 }

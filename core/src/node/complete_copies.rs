@@ -50,6 +50,7 @@ pub(super) fn schedule_searches(storage: &Storage, dir: &Path, boot: u64, groups
     let saved = read(storage, dir).filter(|saved| {
         saved.boot + 1 == boot
             && storage.recovered.damage.is_empty()
+            && storage.recovered.lost.is_empty()
             && live_items(&storage.store) >= saved.items
     });
     let complete = saved.map(|saved| saved.groups).unwrap_or_default();

@@ -79,7 +79,7 @@ pub use cluster::{
 pub use gateways::{Gateway, GatewayTokens};
 pub use minikv_proto::row::{MemberRole, NodeState};
 pub use options::{Cluster, EngineKind, Founders, Joining, Limits, NodeOptions, Presence};
-pub use recover::{LostEntry, RecoverError, Recovery, recover};
+pub use recover::{LostEntry, RecoverError, Recovery, recover, recover_all};
 pub use running::Node;
 pub use start::lock;
 pub use start_error::StartError;

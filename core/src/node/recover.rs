@@ -8,7 +8,8 @@
 //! Entries behind a lost one are lost, too, readable or not: they were decided on a state that nobody has any more.
 //!
 //! Always true:
-//! * without `accept` nothing changes but what every start changes;
+//! * without `accept` nothing changes but what every start changes. A log with a lost segment is examined in memory, so the file
+//!   can still be put back;
 //! * from the first change to the last the log marks the group as doubtful. After a crash anywhere the group does not serve, and the
 //!   same command continues;
 //! * a term, index or stage id that a lost entry may have used is never used again: the term jumps, and the incarnation, which is
@@ -23,17 +24,19 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::sync::{Notify, oneshot};
 
-use super::boot::identity;
+use super::boot::identity::{self, Identity};
 use super::start::lock;
 use super::storage::Storage;
 use super::{NodeOptions, StartError};
+use crate::env::disk::MemoryDisk;
 use crate::env::{Env, task};
 use crate::group::checkpoint::Pressure;
 use crate::group::{Group, MemberStatus, damaged_log};
 use crate::ids::{BucketId, GroupId, PayloadId};
-use crate::log::{Ack, EntryPart, Item, LogError};
+use crate::log::{Ack, EntryPart, IfRecordsLost, Item, LogError};
 use crate::raft::handle::RaftHandle;
 use crate::raft::types::{vote_in_unused_term, voters_of};
+use crate::replica::Mark;
 use crate::state::answer::Answer;
 use crate::state::entry::{self, Body};
 use crate::state::read;
@@ -50,6 +53,8 @@ pub struct Recovery {
     pub lost: Vec<LostEntry>,
     /// The end of the log is lost: more may have been acknowledged than `lost` names.
     pub more_may_be_lost: bool,
+    /// The log segments that this run found missing or truncated, a line each.
+    pub lost_segments: Vec<String>,
     /// Runs of the group that are damaged in both copies. Giving up entries does not repair them.
     pub damaged_files: Vec<String>,
     /// The loss was accepted, and the group serves again.
@@ -79,7 +84,8 @@ pub enum RecoverError {
     )]
     HasPeers { group: GroupId, voters: usize },
     #[error(
-        "{group} has lost its first entries: nothing of it is left to go on from; restore the directory from a backup"
+        "{group} has lost its first log entries and has no checkpoint, so nothing of it can be recovered; put the missing log segment \
+         back, or restore the directory from a backup"
     )]
     NothingLeft { group: GroupId },
     /// The directory could not be opened.
@@ -102,17 +108,37 @@ pub fn recover(
     accept: bool,
 ) -> BoxFuture<'static, Result<Recovery, RecoverError>> {
     Box::pin(async move {
-        let done = task::spawn_thread("recover", run(env, options, group, accept)).await;
-        done.unwrap_or_else(|error| Err(failed(group)(error)))
+        let mut all = on_own_thread(env, options, Some(group), accept).await?;
+        all.pop()
+            .ok_or_else(|| failed(group)("it was not examined"))
     })
+}
+
+/// As `recover`, for every group. Nothing is given up unless all of them can be recovered.
+pub fn recover_all(
+    env: Env,
+    options: NodeOptions,
+    accept: bool,
+) -> BoxFuture<'static, Result<Vec<Recovery>, RecoverError>> {
+    Box::pin(on_own_thread(env, options, None, accept))
+}
+
+async fn on_own_thread(
+    env: Env,
+    options: NodeOptions,
+    only: Option<GroupId>,
+    accept: bool,
+) -> Result<Vec<Recovery>, RecoverError> {
+    let done = task::spawn_thread("recover", run(env, options, only, accept)).await;
+    done.unwrap_or_else(|error| Err(failed(only.unwrap_or(GroupId::DIRECTORY))(error)))
 }
 
 async fn run(
     env: Env,
     options: NodeOptions,
-    id: GroupId,
+    only: Option<GroupId>,
     accept: bool,
-) -> Result<Recovery, RecoverError> {
+) -> Result<Vec<Recovery>, RecoverError> {
     let (disk, dir): (_, &Path) = (&*env.disk, &options.data_dir);
     if !identity::exists(disk, dir) {
         return Err(RecoverError::NoStore {
@@ -120,44 +146,81 @@ async fn run(
         });
     }
     let _lock = lock(disk, dir)?;
-    let identity = identity::open(
-        disk,
-        dir,
-        options.data_groups,
-        None,
-        &[],
-        options.newest_version,
-    )
-    .await?
-    .identity;
-    if id.0 > identity.data_groups {
-        return Err(RecoverError::NoGroup {
-            group: id,
-            last: identity.data_groups,
-        });
+    let (groups, newest) = (options.data_groups, options.newest_version);
+    let identity = identity::open(disk, dir, groups, None, &[], newest)
+        .await?
+        .identity;
+    let last = identity.data_groups;
+    let all: Vec<GroupId> = (0..=last).map(GroupId).collect();
+    let ids = match only {
+        Some(group) if group.0 > last => return Err(RecoverError::NoGroup { group, last }),
+        Some(group) => vec![group],
+        None => all.clone(),
+    };
+    let examine = |storage, ids, accept| examine(storage, &identity, &options, ids, accept);
+    match Storage::open_with(&env, &options, IfRecordsLost::Fail).await {
+        Err(StartError::LogIncomplete { .. }) => {}
+        storage => return examine(storage?, &ids, accept).await,
     }
-    let storage = Storage::open(&env, &options).await?;
+    // Opening this log makes the loss final for every group, so first find out in memory whether it can be accepted at all.
+    let in_memory = MemoryDisk::over(env.disk.clone(), dir).map_err(StartError::io("read", dir))?;
+    let in_memory = Env::alone(Arc::new(in_memory));
+    let storage = Storage::open_with(&in_memory, &options, IfRecordsLost::MarkGroups).await?;
+    let mut found = examine(storage, if accept { &all } else { &ids }, false).await?;
+    if !accept || !can_be_accepted(&found) {
+        found.retain(|one| ids.contains(&one.group) || !one.damaged_files.is_empty());
+        return Ok(found);
+    }
+    let storage = Storage::open_with(&env, &options, IfRecordsLost::MarkGroups).await?;
+    examine(storage, &ids, true).await
+}
+
+/// Giving up entries does not repair rows.
+fn can_be_accepted(found: &[Recovery]) -> bool {
+    found.iter().all(|group| group.damaged_files.is_empty())
+}
+
+/// Looks at these groups, gives up their losses if `accept`, and closes the log.
+async fn examine(
+    storage: Storage,
+    identity: &Identity,
+    options: &NodeOptions,
+    ids: &[GroupId],
+    accept: bool,
+) -> Result<Vec<Recovery>, RecoverError> {
     let pressure = Arc::new(Pressure::new(storage.budget.clone()));
     let grown = Arc::new(Notify::new());
-    let open = |id| storage.open_group(id, &identity, &options, &grown, &pressure, None);
-    let group = open(id).await?;
+    let open = |id| storage.open_group(id, identity, options, &grown, &pressure, None);
+    let mut groups = Vec::new();
+    for id in ids {
+        groups.push(open(*id).await?);
+    }
     // It gives the names of buckets. Without it the report has their numbers.
-    let directory = match id {
-        GroupId::DIRECTORY => None,
-        _ => open(GroupId::DIRECTORY).await.ok(),
+    let directory = match groups.iter().find(|group| group.id == GroupId::DIRECTORY) {
+        Some(directory) => Some(directory.clone()),
+        None => open(GroupId::DIRECTORY).await.ok(),
     };
     if let Some(directory) = &directory {
         // The names that it reaches are enough.
         let _ = damaged_log::apply_undamaged_entries(directory).await;
     }
-
-    let mut found = look(&group, directory.as_deref()).await?;
-    if accept && found.trouble.is_some() && found.damaged_files.is_empty() {
-        found.incarnation = give_up_lost(&group, &storage, &found).await?;
-        found.accepted = true;
+    let mut found = Vec::new();
+    for group in &groups {
+        let mut recovery = look(group, directory.as_deref()).await?;
+        let lost = storage.recovered.lost.iter();
+        recovery.lost_segments = lost.map(ToString::to_string).collect();
+        found.push(recovery);
+    }
+    if accept && can_be_accepted(&found) {
+        for (group, found) in groups.iter().zip(&mut found) {
+            if found.trouble.is_some() {
+                found.incarnation = give_up_lost(group, &storage, found).await?;
+                found.accepted = true;
+            }
+        }
     }
     let closed = storage.log.close().await;
-    closed.map_err(failed(id))?;
+    closed.map_err(failed(ids.first().copied().unwrap_or(GroupId::DIRECTORY)))?;
     Ok(found)
 }
 
@@ -189,6 +252,7 @@ async fn look(group: &Group, directory: Option<&Group>) -> Result<Recovery, Reco
         trouble,
         lost: Vec::new(),
         more_may_be_lost: group.log.group_damage(group.id).tail_lost,
+        lost_segments: Vec::new(),
         damaged_files: damaged_files.into_iter().map(|one| one.file).collect(),
         accepted: false,
         incarnation: incarnation.unwrap_or(0),
@@ -293,11 +357,20 @@ async fn give_up_lost(
     recorded.map_err(failed(id))?;
 
     let state = log.log_state(id);
-    let vote =
-        vote_in_unused_term(state.vote, state.last, group.replica.node).map_err(failed(id))?;
+    // With its newest segment the log may have lost more than the rows have.
+    let known = state.last.into_iter().chain(group.replica.mark().at);
+    let newest = known.max_by_key(|id| id.term);
+    let vote = vote_in_unused_term(state.vote, newest, group.replica.node).map_err(failed(id))?;
     written(|ack| log.truncate_after(id, Some(found.kept), ack).map(drop))
         .await
         .map_err(log_failed)?;
+    // The checkpoint covers the entries up to its own, of which some may be lost.
+    let checkpoint = Mark::decode(group.replica.engine.durable().applied.as_ref());
+    if let Some(at) = checkpoint.map_err(failed(id))?.at {
+        written(|ack| log.purge(id, at, ack))
+            .await
+            .map_err(log_failed)?;
+    }
     written(|ack| log.save_vote(id, vote, ack))
         .await
         .map_err(log_failed)?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 
-use super::background::{Compaction, Goal, Scrubber};
+use super::background::{Compaction, FileChecks, Goal, Scrubber};
 use super::boot::identity::Identity;
 use super::boot::number::Boot;
 use super::cluster::hosting::GroupHost;
@@ -73,6 +73,7 @@ pub struct Node {
     pub(super) compaction: Compaction,
     pub(super) compaction_moved: AtomicU64,
     pub(super) scrubber: Scrubber,
+    pub(super) file_checks: FileChecks,
     pub(super) upkeep: UpkeepRuns,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// Released when the node has stopped.
@@ -123,6 +124,7 @@ impl Node {
             walker: parts.walker,
             compaction_moved: AtomicU64::new(0),
             scrubber: Scrubber::default(),
+            file_checks: FileChecks::default(),
             upkeep: UpkeepRuns::default(),
             tasks: Mutex::default(),
             lock: Mutex::new(parts.lock),

@@ -100,6 +100,17 @@ pub enum StartError {
     /// The log cannot be read.
     #[error("the log cannot be read: {0}")]
     Log(#[from] LogError),
+    /// A node without peers has lost a log segment with votes or entries. The log was not changed.
+    #[error(
+        "{dir}: {what}, so acknowledged writes may be lost. Put the file back and start again, or run `minikv recover --data-dir {dir}` \
+         to see what is lost"
+    )]
+    LogIncomplete {
+        /// The data directory.
+        dir: String,
+        /// Which segments are lost.
+        what: String,
+    },
     /// The engine was left out when this program was built.
     #[error(
         "this minikv was built without the rocksdb engine; build it with `--features rocksdb`, or choose another --engine (the data stays as it is)"

@@ -162,7 +162,9 @@ impl Node {
 
     pub async fn status(&self) -> NodeStatus {
         let mut groups = Vec::new();
+        self.file_checks.refresh().await;
         let mut damage = self.store.damage.lines();
+        damage.append(&mut self.missing_files());
         for group in self.router.groups.all() {
             if let MemberStatus::ReadOnly(why) | MemberStatus::OutOfService(why) = group.status() {
                 damage.push(format!("{}: {why}", group.id));

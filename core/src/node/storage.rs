@@ -3,6 +3,7 @@
 //! Always true:
 //! * a store that existed before and is missing now is damage, never taken for a new one: next to a log there must be a table of
 //!   places, and a group whose log was purged must have its checkpoint;
+//! * a node without peers does not open a log that has lost votes or entries with a segment, so the file can still be put back;
 //! * what the log holds behind the last durable table of places is recorded in the table again, before anything reads it.
 
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::boot::identity::Identity;
+use super::boot::identity::{Identity, stored_node};
 use super::cluster::hosted_file::HostedGroups;
 use super::{EngineKind, NodeOptions, StartError};
 use crate::engine::block_cache::BlockCache;
@@ -35,7 +36,8 @@ use crate::group::checkpoint::Pressure;
 use crate::group::leader_memory::LeaderMemory;
 use crate::ids::GroupId;
 use crate::log::{
-    CompleteUpTo, Damage, DamageScope, Item, Log, LogOptions, Position, Recovered, Stream,
+    CompleteUpTo, Damage, DamageScope, IfRecordsLost, Item, Log, LogError, LogOptions, Position,
+    Recovered, Stream, has_manifest,
 };
 use crate::replica::peers::Peers;
 use crate::replica::snapshot_receiver::SnapshotDir;
@@ -105,6 +107,20 @@ pub(super) struct Storage {
 
 impl Storage {
     pub(super) async fn open(env: &Env, options: &NodeOptions) -> Result<Storage, StartError> {
+        let stored = stored_node(&*env.disk, &options.data_dir)?;
+        let if_records_lost = if stored.is_some_and(|node| node.has_peers || node.joined) {
+            IfRecordsLost::MarkGroups
+        } else {
+            IfRecordsLost::Fail
+        };
+        Storage::open_with(env, options, if_records_lost).await
+    }
+
+    pub(super) async fn open_with(
+        env: &Env,
+        options: &NodeOptions,
+        if_records_lost: IfRecordsLost,
+    ) -> Result<Storage, StartError> {
         let dir = &options.data_dir;
         let limits = &options.limits;
         let space = env
@@ -121,7 +137,7 @@ impl Storage {
             dir: dir.join("places"),
             twins: true,
             // The table is made before the log: a log without a table has lost it.
-            if_missing: match has_segments(&*env.disk, &log_dir) {
+            if_missing: match has_log(&*env.disk, &log_dir) {
                 true => IfMissing::Fail,
                 false => IfMissing::Create,
             },
@@ -149,15 +165,19 @@ impl Storage {
                 (Err(error), _) => _ = fault.get_or_insert(error),
             }
         };
-        let opened = Log::open(
-            env,
-            &log_dir,
-            log_options(options, overlay),
-            places.complete(),
-            &mut seen,
-        )
-        .await;
-        let (log, recovered) = opened?;
+        let log_options = LogOptions {
+            groups: groups_in_log(&*env.disk, dir, hosted.as_ref())?,
+            if_records_lost,
+            ..log_options(options, overlay)
+        };
+        let opened = Log::open(env, &log_dir, log_options, places.complete(), &mut seen).await;
+        let (log, recovered) = opened.map_err(|error| match error {
+            LogError::SegmentsLost { .. } => StartError::LogIncomplete {
+                dir: dir.display().to_string(),
+                what: error.to_string(),
+            },
+            error => error.into(),
+        })?;
         let followed = match fault {
             Some(error) => Err(error),
             None => follow_log(&places, &recovered).await,
@@ -171,6 +191,15 @@ impl Storage {
         }
         let store = Arc::new(Store::new(log.clone(), places));
         store.note_recovered(unchecked);
+        for lost in &recovered.lost {
+            store.damage.note_segment(lost, true);
+        }
+        for lost in store.lost_segments() {
+            store.damage.note_segment(&lost, false);
+        }
+        for line in &recovered.repaired {
+            store.damage.note_repaired(line.clone());
+        }
         for damage in &recovered.damage {
             match damage.scope {
                 // If the item lies elsewhere by now, or nowhere, only these bytes are damaged.
@@ -266,6 +295,10 @@ impl Storage {
         if purged.map(|at| at.index) > applied {
             return Err(StartError::CheckpointMissing(id));
         }
+        if self.log.group_damage(id).tail_lost {
+            let forgotten = self.store.forget_lost_entries(id, applied.unwrap_or(0));
+            forgotten.map_err(StartError::state("places"))?;
+        }
         let replica = Replica::new(
             id,
             identity.node,
@@ -311,6 +344,20 @@ pub(super) fn is_place_of(store: &Store, item: &Item, damage: &Damage) -> bool {
     place.is_ok_and(|place| place.is_some_and(|place| (place.stream, place.position) == at))
 }
 
-fn has_segments(disk: &dyn Disk, log: &Path) -> bool {
-    disk.list(log).is_ok_and(|entries| !entries.is_empty())
+fn has_log(disk: &dyn Disk, log: &Path) -> bool {
+    has_manifest(disk, log) || disk.list(log).is_ok_and(|entries| !entries.is_empty())
+}
+
+/// Groups that may have written to the log: those that are hosted here, and those that left their vote behind.
+fn groups_in_log(
+    disk: &dyn Disk,
+    dir: &Path,
+    hosted: Option<&HostedGroups>,
+) -> Result<Vec<GroupId>, StartError> {
+    if let Some(hosted) = hosted {
+        return Ok(hosted.0.keys().copied().collect());
+    }
+    let founder = stored_node(disk, dir)?.filter(|node| !node.joined);
+    let first = founder.map(|node| HostedGroups::of_founder(node.data_groups));
+    Ok(first.unwrap_or_default().0.into_keys().collect())
 }

@@ -4,15 +4,17 @@
 //! * a damaged item is listed until it is repaired, dropped or found intact;
 //! * a damaged spot of which nobody knows what lay there is listed until everything that rows name was read and found
 //!   intact;
+//! * a lost segment is one line, not one for each item;
 //! * both lists are bounded. What does not fit is logged all the same.
 //!
 //! Elsewhere: who looks for damage (`node::scrubber`) and who repairs it (`repair`).
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::log::Item;
+use crate::log::{Item, LostSegment, Stream};
 use crate::state::apply::Dropped;
 
 /// Lines in each list.
@@ -21,8 +23,16 @@ const MAX_LISTED: usize = 1000;
 #[derive(Default)]
 pub(crate) struct DamageNotes {
     damaged: Mutex<Vec<Note>>,
+    /// Bounded by the number of segments.
+    segments: Mutex<BTreeMap<(Stream, u32), SegmentNote>>,
     repaired: Mutex<Vec<String>>,
     items_repaired: AtomicU64,
+}
+
+struct SegmentNote {
+    what: String,
+    /// It may have held items that the location index does not know.
+    has_unindexed_items: bool,
 }
 
 struct Note {
@@ -62,6 +72,43 @@ impl DamageNotes {
         self.note(Subject::Spot, what);
     }
 
+    pub(crate) fn note_segment(&self, lost: &LostSegment, has_unindexed_items: bool) {
+        let mut segments = self.segments.lock();
+        segments
+            .entry((lost.stream, lost.number))
+            .or_insert_with(|| {
+                let what = lost.to_string();
+                tracing::error!(%what, "damage; `minikv verify` lists the affected objects");
+                SegmentNote {
+                    what,
+                    has_unindexed_items,
+                }
+            });
+    }
+
+    /// The segments that are reported as lost, each with whether it may have held items that the location index does not know.
+    pub(crate) fn segments(&self) -> Vec<((Stream, u32), bool)> {
+        let segments = self.segments.lock();
+        let notes = segments.iter();
+        notes
+            .map(|(id, note)| (*id, note.has_unindexed_items))
+            .collect()
+    }
+
+    /// The lost segments, a line each.
+    pub(crate) fn segment_lines(&self) -> Vec<((Stream, u32), String)> {
+        let segments = self.segments.lock();
+        let notes = segments.iter().take(MAX_LISTED);
+        notes.map(|(id, note)| (*id, note.what.clone())).collect()
+    }
+
+    pub(crate) fn note_segment_repaired(&self, stream: Stream, number: u32, outcome: &str) {
+        let note = self.segments.lock().remove(&(stream, number));
+        if let Some(note) = note {
+            self.note_repaired(format!("{}; {outcome}", note.what));
+        }
+    }
+
     fn note(&self, about: Subject, what: String) {
         let mut damaged = self.damaged.lock();
         if damaged.iter().any(|known| known.what == what) {
@@ -75,8 +122,11 @@ impl DamageNotes {
 
     /// What is damaged, a line each.
     pub(crate) fn lines(&self) -> Vec<String> {
+        let segments = self.segment_lines().into_iter().map(|(_, what)| what);
         let damaged = self.damaged.lock();
-        damaged.iter().map(|note| note.what.clone()).collect()
+        segments
+            .chain(damaged.iter().map(|note| note.what.clone()))
+            .collect()
     }
 
     /// What is damaged: each item, or `None` for a spot of which nobody knows what lay there.
@@ -124,7 +174,12 @@ impl DamageNotes {
     /// The item was damaged, and was written again from another member.
     pub(crate) fn note_repaired_item(&self, item: Item) {
         self.items_repaired.fetch_add(1, Ordering::Relaxed);
-        let what = self.note_intact(item).unwrap_or_else(|| item.to_string());
+        let what = match self.note_intact(item) {
+            Some(what) => what,
+            // It is one of many, and the line of its segment stands for all of them.
+            None if !self.segments.lock().is_empty() => return,
+            None => item.to_string(),
+        };
         self.note_repaired(format!("{what}; written again from another member"));
     }
 

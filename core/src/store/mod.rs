@@ -10,7 +10,7 @@
 //! * a checkpoint of the places never claims to be complete further than it is: the claim is taken before the table
 //!   is frozen, and entries that are not applied yet hold it back.
 //!
-//! Elsewhere: what is damaged (`damage`), what has to be fetched (`repair_queue`), whether a copy is complete (`search`),
+//! Elsewhere: what is damaged (`damage`, `lost_segments`), what has to be fetched (`repair_queue`), whether a copy is complete (`search`),
 //! stages that end while bytes arrive (`stage_watch`), how a body becomes frames (`frames`).
 
 use std::collections::BTreeSet;
@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
 
 use self::damage::DamageNotes;
@@ -34,6 +35,7 @@ use crate::types::content::ChunkRun;
 
 pub(crate) mod damage;
 pub(crate) mod frames;
+mod lost_segments;
 pub(crate) mod repair_queue;
 pub(crate) mod search;
 pub(crate) mod stage_watch;
@@ -86,6 +88,12 @@ pub(crate) enum WriteFrameError {
     OtherBytes(String),
     #[error(transparent)]
     Failed(#[from] KvError),
+}
+
+#[derive(Clone, Copy)]
+enum Source {
+    Cache,
+    Device,
 }
 
 /// Whether an item lies here, intact.
@@ -299,19 +307,35 @@ impl Store {
     // ---- reading ----
 
     pub(crate) async fn read_item(&self, item: Item) -> Result<Bytes, ReadItemError> {
+        self.read_item_from(item, Source::Cache).await
+    }
+
+    /// As `read_item`, but bypasses the page cache.
+    pub(crate) async fn scrub_item(&self, item: Item) -> Result<Bytes, ReadItemError> {
+        self.read_item_from(item, Source::Device).await
+    }
+
+    async fn read_item_from(&self, item: Item, source: Source) -> Result<Bytes, ReadItemError> {
         let (mut moved_from, mut may_misread) = (None, true);
         loop {
             let place = self.places.get(&item).map_err(unreadable)?;
             let Some(place) = place else {
                 return Err(ReadItemError::Absent(item));
             };
-            match self.log.read(place, &item).await {
+            let read = match source {
+                Source::Cache => self.log.read(place, &item).await,
+                Source::Device => self.log.read_uncached(place, &item).boxed().await,
+            };
+            match read {
                 Ok(bytes) => return Ok(bytes),
                 // Compaction moved it after its place was looked up: the table has the new place. Once.
                 Err(ReadError::Gone) if moved_from.replace(place).is_none() => {}
                 Err(ReadError::Gone) => {
                     let what = format!("{item} at {place}: its segment is missing");
                     return Err(self.damaged(item, what));
+                }
+                Err(error @ ReadError::Unavailable(_)) => {
+                    return Err(KvError::Unavailable(format!("{item}: {error}")).into());
                 }
                 Err(ReadError::Damaged(_) | ReadError::Io(_))
                     if std::mem::take(&mut may_misread) => {}
@@ -324,6 +348,10 @@ impl Store {
     }
 
     fn damaged(&self, item: Item, what: String) -> ReadItemError {
+        if let Ok(Some((_, Some(lost)))) = self.locate(&item) {
+            self.damage.note_segment(&lost, false);
+            return ReadItemError::Other(KvError::Damaged(format!("{item}: {lost}")));
+        }
         self.damage.note_item(item, what.clone());
         ReadItemError::Other(KvError::Damaged(what))
     }
@@ -367,7 +395,7 @@ impl Store {
         Ok(bytes)
     }
 
-    /// Whether a frame of a run has a place here; with `read` also whether it verifies.
+    /// Whether a frame of a run is stored here; with `read` also whether it verifies.
     pub(crate) async fn has_frame(
         &self,
         run: &ChunkRun,
@@ -375,8 +403,7 @@ impl Store {
         read: bool,
     ) -> Result<bool, KvError> {
         if !read {
-            let place = self.places.get(&item_of(run, part.at));
-            return Ok(place.map_err(unreadable)?.is_some());
+            return self.is_stored(&item_of(run, part.at)).map_err(unreadable);
         }
         match self.read_frame(run, part.at, part.frame_len).await {
             Ok(_) => Ok(true),
@@ -385,11 +412,11 @@ impl Store {
         }
     }
 
-    /// Frames of a run that have no place here.
+    /// Frames of a run that are not stored here.
     pub(crate) fn missing(&self, run: &ChunkRun) -> Result<Vec<Item>, EngineError> {
         let mut missing = Vec::new();
         for item in items_of(run) {
-            if self.places.get(&item)?.is_none() {
+            if !self.is_stored(&item)? {
                 missing.push(item);
             }
         }

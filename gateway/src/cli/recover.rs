@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 use minikv_core::env::Env;
 use minikv_core::ids::GroupId;
-use minikv_core::node::{NodeOptions, RecoverError, Recovery, StartError, recover};
+use minikv_core::node::{NodeOptions, RecoverError, Recovery, StartError, recover, recover_all};
 
 use super::exit::{Exit, Failure, chain};
 use super::output::Output;
@@ -16,18 +16,19 @@ use crate::serve::holder;
 
 const EXAMPLES: &str = "\
 Examples:
-  minikv recover --group 3                    show what group 3 has lost; changes nothing
-  minikv recover --group 3 --accept-loss      give that up, so that the group serves again
+  minikv recover                              show what each group has lost; changes nothing
+  minikv recover --accept-loss                discard that, so that the server can start again
+  minikv recover --group 3 --accept-loss      the same for group 3 only
 
-Stop the server first. `minikv status` names the groups that need this command, and why. The loss consists of whole
-requests that had been acknowledged; everything else stays as it was. Copy the data directory before you accept.";
+Stop the server first. The server, or `minikv status`, says when this command is needed and why. The loss consists of
+whole requests that were acknowledged; everything else stays as it was. Copy the data directory before you accept.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct RecoverArgs {
-    /// Number of the group in `minikv status`
+    /// Number of the group in `minikv status` [default: all groups]
     #[arg(long, value_name = "N")]
-    group: u16,
+    group: Option<u16>,
     /// Give up the lost requests for ever
     #[arg(long)]
     accept_loss: bool,
@@ -43,14 +44,24 @@ pub fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
         .build()
         .map_err(|cause| Failure::io("cannot start", &cause))?;
     let options = NodeOptions::new(&data_dir);
-    let group = GroupId(args.group);
-    let done = runtime.block_on(recover(Env::real(), options, group, args.accept_loss));
+    let (env, accept) = (Env::real(), args.accept_loss);
+    let done = match args.group {
+        Some(group) => {
+            let done = runtime.block_on(recover(env, options, GroupId(group), accept));
+            done.map(|recovery| vec![recovery])
+        }
+        None => runtime.block_on(recover_all(env, options, accept)),
+    };
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));
-    let recovery = done.map_err(|error| failure(&error, &data_dir))?;
-    if args.accept_loss && !recovery.damaged_files.is_empty() {
-        return Err(state_is_damaged(&recovery));
+    let all = done.map_err(|error| failure(&error, &data_dir))?;
+    if accept && let Some(damaged) = all.iter().find(|one| !one.damaged_files.is_empty()) {
+        return Err(state_is_damaged(damaged));
     }
-    output.answer(|| text(&recovery), || json(&recovery))
+    let json = || match (args.group, &all[..]) {
+        (Some(_), [only]) => json(only),
+        _ => serde_json::json!({ "groups": all.iter().map(json).collect::<Vec<_>>() }),
+    };
+    output.answer(|| report(&all, args.group), json)
 }
 
 fn failure(error: &RecoverError, data_dir: &std::path::Path) -> Failure {
@@ -83,6 +94,24 @@ fn state_is_damaged(recovery: &Recovery) -> Failure {
     Failure::new(Exit::Failure, what).fix("restore the data directory from a backup")
 }
 
+/// The lost segments, each group's loss, and what to do next. `group`: the one that was asked for.
+fn report(all: &[Recovery], group: Option<u16>) -> String {
+    let segments = all.iter().take(1).flat_map(|one| &one.lost_segments);
+    let mut report: String = segments.map(|line| format!("{line}\n")).collect();
+    report.extend(all.iter().map(text));
+    if all.iter().any(|one| one.accepted) {
+        report.push_str("Start the server.\n");
+    } else if all.iter().any(|one| one.trouble.is_some())
+        && all.iter().all(|one| one.damaged_files.is_empty())
+    {
+        let group = group.map_or_else(String::new, |group| format!(" --group {group}"));
+        report.push_str(&format!(
+            "Nothing was changed. To accept the loss: minikv recover{group} --accept-loss\n"
+        ));
+    }
+    report
+}
+
 fn text(recovery: &Recovery) -> String {
     let mut text = match &recovery.trouble {
         None => format!("{}: nothing to give up, it serves\n", recovery.group),
@@ -107,23 +136,21 @@ fn text(recovery: &Recovery) -> String {
         text.push_str(&format!("No entry that is known of {goes}.\n"));
     }
     if recovery.more_may_be_lost {
-        text.push_str("More requests may have been acknowledged and lost without a trace here.\n");
+        text.push_str(&format!(
+            "Entries up to {} are kept. More requests may have been acknowledged and lost without a trace here.\n",
+            recovery.kept
+        ));
     }
     for file in &recovery.damaged_files {
         text.push_str(&format!(
             "Every copy of {file} is damaged. This command does not repair that; restore a backup.\n"
         ));
     }
-    match (recovery.accepted, &recovery.trouble) {
-        (true, _) => text.push_str(&format!(
-            "{} can serve again, in incarnation {}. Start the server.\n",
+    if recovery.accepted {
+        text.push_str(&format!(
+            "{} can serve again, in incarnation {}.\n",
             recovery.group, recovery.incarnation
-        )),
-        (false, Some(_)) if recovery.damaged_files.is_empty() => text.push_str(&format!(
-            "Nothing was changed. To give this up: minikv recover --group {} --accept-loss\n",
-            recovery.group.0
-        )),
-        _ => {}
+        ));
     }
     text
 }
@@ -138,6 +165,7 @@ fn json(recovery: &Recovery) -> serde_json::Value {
         "trouble": recovery.trouble,
         "lost": lost.collect::<Vec<_>>(),
         "more_may_be_lost": recovery.more_may_be_lost,
+        "lost_segments": recovery.lost_segments,
         "damaged_files": recovery.damaged_files,
         "accepted": recovery.accepted,
         "incarnation": recovery.incarnation,

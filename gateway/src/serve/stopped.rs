@@ -20,7 +20,7 @@ use minikv_core::env::disk::{DirLock, MemoryDisk, RealDisk};
 use minikv_core::kv::Credentials;
 use minikv_core::node::{
     Node, NodeOptions, RecoverError, Recovery, RecoveryRefused, StartError, lock, recover,
-    stored_node,
+    recover_all, stored_node,
 };
 
 use super::admission::Admission;
@@ -92,8 +92,14 @@ pub async fn serve(loaded: &Loaded) -> Result<Stopped, StoppedError> {
     }
 
     let start = || Node::start(env.clone(), options.clone());
-    let mut node = start().await.map_err(ServeError::Start)?;
     let mut losses = Vec::new();
+    let mut started = start().await;
+    if let Err(StartError::LogIncomplete { .. }) = started {
+        losses = recover_all(env.clone(), options.clone(), true).await?;
+        losses.retain(|group| group.trouble.is_some());
+        started = start().await;
+    }
+    let mut node = started.map_err(ServeError::Start)?;
     let has_peers = !node.other_nodes().is_empty();
     if has_peers {
         give_up_others(&node).await?;

@@ -1,4 +1,4 @@
-//! Damages the disk of a simulated node: flips bits, and finds places for misdirected reads.
+//! Damages the disk of a simulated node: flips bits, chooses files to lose, and finds places for misdirected reads.
 //!
 //! A cluster survives damage as long as an intact copy of every acknowledged byte is left. Three nodes acknowledge with two copies, so
 //! only one disk may be damaged: the same one for a whole seed, and never while another node has lost its disk. Bits flip there again and
@@ -9,10 +9,11 @@
 //!
 //! Elsewhere: full, failing and stalled disks (`nodes`). They lose no acknowledged write, so any node may have one, and several at a time.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use minikv_core::env::sim::SimDisk;
 
+use crate::lost_files::{LOSSES, Loss, used_segments};
 use crate::on_disk::{Kind, Record, Spot, settled, spots};
 use crate::rng::Rng;
 
@@ -96,6 +97,35 @@ fn rot_both(disk: &SimDisk, all: &[Spot], rng: &mut Rng) -> Option<String> {
     disk.flip_bit(&run.path, at, bit).ok()?;
     disk.flip_bit(Path::new(&twin), at, bit).ok()?;
     Some(format!("both copies at {at} of {}", run.path.display()))
+}
+
+/// A segment, or one copy of a file that has two. `twin`: as for `rot`.
+pub fn file_to_lose(disk: &SimDisk, twin: bool, rng: &mut Rng) -> Option<(PathBuf, Loss)> {
+    let mut files = match rng.below(4) {
+        0 => used_segments(disk, "meta").pop().into_iter().collect(),
+        1 => used_segments(disk, "meta"),
+        2 => used_segments(disk, "blob"),
+        _ => {
+            let copies = spots(disk)
+                .into_iter()
+                .filter(|spot| is_of(Rot::OneCopy, spot.kind, twin));
+            let has_other_copy = |path: &PathBuf| {
+                let other = if twin {
+                    path.with_extension("")
+                } else {
+                    path.with_added_extension("twin")
+                };
+                disk.contents(other).ok() == disk.contents(path).ok()
+            };
+            copies
+                .map(|spot| spot.path)
+                .filter(has_other_copy)
+                .collect()
+        }
+    };
+    let chosen = rng.below(files.len().max(1) as u64) as usize;
+    let loss = LOSSES[rng.below(LOSSES.len() as u64) as usize];
+    (chosen < files.len()).then(|| (files.swap_remove(chosen), loss))
 }
 
 /// The distance between two frames of the same length: a read that is misdirected by it returns an intact record.

@@ -46,6 +46,8 @@ pub enum Fault {
     Hang,
     /// Bits flip on a disk, always the same one in a seed.
     Rot,
+    /// A file is removed, emptied or truncated, on the same disk as for `Rot`.
+    LostFile,
     /// Some reads of a disk return bytes from another place.
     Misdirected,
     /// Nodes join, drain, are removed and replaced all the time (`operator`).
@@ -74,7 +76,7 @@ pub enum Fault {
     DealsLate,
 }
 
-pub(super) const ALL: [(&str, Fault); 33] = [
+pub(super) const ALL: [(&str, Fault); 34] = [
     ("kill", Fault::Kill),
     ("power", Fault::Power),
     ("power-all", Fault::PowerAll),
@@ -108,6 +110,7 @@ pub(super) const ALL: [(&str, Fault); 33] = [
     ("late-replies", Fault::LateReplies),
     ("facts-late", Fault::FactsLate),
     ("deals-late", Fault::DealsLate),
+    ("lost-file", Fault::LostFile),
 ];
 
 /// Faults that wait for a step of a transaction or an upload: `triggered_faults`.
@@ -125,11 +128,12 @@ pub(super) const TRIGGERED: [Fault; 10] = [
 ];
 
 /// The faults that `disks` stands for.
-const DISKS: [Fault; 5] = [
+const DISKS: [Fault; 6] = [
     Fault::Full,
     Fault::Eio,
     Fault::Hang,
     Fault::Rot,
+    Fault::LostFile,
     Fault::Misdirected,
 ];
 

@@ -17,6 +17,7 @@ use super::rare_states::RareState;
 use super::request_steps::{Hold, Progress, RequestSteps, Step};
 use super::trace::{Trace, now};
 use super::triggered_faults::{Quiet, TriggeredFault};
+use crate::lost_files::lose;
 use crate::rng::Rng;
 
 /// In millionths.
@@ -279,6 +280,7 @@ impl Storm {
                 self.fail_disk(node, &hangs, "does not finish its fsyncs");
             }
             Fault::Rot => self.damage_disk(),
+            Fault::LostFile => self.lose_a_file().await,
             Fault::Membership => {}
             Fault::Misdirected => {
                 let node = self.victim();
@@ -331,13 +333,41 @@ impl Storm {
         self.nodes.fail_disk(node, faults, how_long);
     }
 
-    /// Flips bits on the one disk that may be damaged: see `disks`.
-    fn damage_disk(&mut self) {
+    /// The one node whose disk may be damaged: see `disks`.
+    fn node_to_damage(&mut self) -> Option<u64> {
         if !self.nodes.lost_disks().is_empty() || self.nodes.count() < 3 {
-            return;
+            return None;
         }
         let any = self.any_node();
-        let node = *self.damaged.get_or_insert(any);
+        Some(*self.damaged.get_or_insert(any))
+    }
+
+    async fn lose_a_file(&mut self) {
+        let Some(node) = self.node_to_damage() else {
+            return;
+        };
+        if self.nodes.is_alive(node) {
+            self.nodes.crash(node, None);
+        }
+        let disk = self.nodes.disk(node);
+        let Some((path, loss)) = disks::file_to_lose(&disk, node.is_multiple_of(2), &mut self.rng)
+        else {
+            return;
+        };
+        self.nodes.mark_damaged(node);
+        // Another fault may crash the disk meanwhile.
+        let outcome = clock::timeout(Duration::from_secs(1), lose(&disk, &path, loss)).await;
+        let is_durable = matches!(outcome, Ok(Ok(())));
+        self.trace.say(format!(
+            "node {node} loses {}: {loss:?}, durable: {is_durable}",
+            path.display()
+        ));
+    }
+
+    fn damage_disk(&mut self) {
+        let Some(node) = self.node_to_damage() else {
+            return;
+        };
         let rot = disks::ROTS[self.rng.below(disks::ROTS.len() as u64) as usize];
         let twin = node.is_multiple_of(2);
         let Some(what) = disks::rot(&self.nodes.disk(node), rot, twin, &mut self.rng) else {

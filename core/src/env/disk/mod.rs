@@ -87,6 +87,11 @@ pub trait File: Send + Sync + 'static {
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize>;
     /// As `read_at`, but returns `None` instead of waiting for the device.
     fn try_read_at(&self, buf: &mut [u8], at: u64) -> Option<io::Result<usize>>;
+    /// As `read_at`, but from the device where the file system allows it. The page cache neither hides damage on the device nor
+    /// fills with bytes that are read only once.
+    fn read_uncached_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        self.read_at(buf, at)
+    }
     /// Writes all parts one after the other, from `at` on, with vectored writes.
     fn write_at<'a>(&'a self, parts: &'a [Bytes], at: u64) -> BoxFuture<'a, io::Result<()>>;
     /// fdatasync.
@@ -101,6 +106,12 @@ pub trait File: Send + Sync + 'static {
     /// bypass the page cache. It also gives a permission: after a write, the bytes from its end to the end of that
     /// block of 4 KiB may be zeros, whatever they were.
     fn expect_appends(&self) {}
+    /// No more appends follow: releases the buffer and the descriptor that `expect_appends` took.
+    fn end_appends(&self) {}
+    /// Whether the file is known to have no name any more, so that its contents are lost when it is closed.
+    fn is_deleted(&self) -> bool {
+        false
+    }
     /// The first byte at or after `at` that may have been written. `None`: no such byte follows. With it, recovery
     /// skips the unused rest of a segment. If the file system does not know, every byte counts as written.
     fn next_data(&self, at: u64) -> io::Result<Option<u64>> {

@@ -12,5 +12,6 @@ mod figures;
 mod growing;
 mod harness;
 mod layout;
+mod many_segments;
 mod room;
 mod writing;

@@ -7,8 +7,10 @@
 //! Elsewhere: intervals, backoff and the reporting of errors (`jobs`).
 
 mod compaction;
+mod file_check;
 mod scrub_pace;
 mod scrubber;
+mod segment_repair;
 mod twin_repair;
 
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use crate::leader::sweep;
 use crate::types::KvError;
 
 pub(super) use compaction::{Compaction, Goal};
+pub(super) use file_check::FileChecks;
 pub use scrubber::ScrubCounts;
 pub(super) use scrubber::{Damaged, Scrubber};
 
@@ -40,8 +43,14 @@ pub(super) fn start(node: &Arc<Node>) {
     node.keep(task::spawn(scrubber::run(Arc::downgrade(node))));
     let job = node.router.jobs.register("cluster-version");
     node.keep(task::spawn(upgrade::run(Arc::downgrade(&node.host), job)));
+    let job = node.router.jobs.register("file-check");
+    node.keep(task::spawn(file_check::run(Arc::downgrade(node), job)));
 
     let limits = &node.options.limits;
+    let schedule = Schedule::every(segment_repair::INTERVAL);
+    spawn(node, "segment-repair", schedule, |node| async move {
+        node.repair_lost_segments().await.map(|()| Progress::Idle)
+    });
     let schedule = Schedule::every(FORGET_INTERVAL);
     spawn(node, "forget-locations", schedule, |node| async move {
         node.forget_due().map(|()| Progress::Idle)

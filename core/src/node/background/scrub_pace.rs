@@ -1,13 +1,17 @@
 //! How fast the scrubber reads. Pure.
 //!
-//! A pass is spread evenly over 90 % of its period. A store that grew meanwhile is read faster, and still in time. The scrubber never
-//! reads faster than `MAX_BYTES_PER_SECOND`: a pass that is late takes longer, so that requests keep their share of the disk.
+//! A pass is spread evenly over 90 % of its period. A store that grew meanwhile is read faster, and still in time. A pass that is
+//! late catches up at a limited rate, so that requests keep their share of the disk. The limit follows the rate that the period
+//! requires, so it never makes a pass late by itself.
 
 use std::time::Duration;
 
 /// The part of a period in which everything is read. The rest is a pause.
 const BUSY_SHARE: f64 = 0.9;
-const MAX_BYTES_PER_SECOND: f64 = (32 << 20) as f64;
+/// A late pass may read this many times faster than the period requires.
+const CATCH_UP_FACTOR: f64 = 4.0;
+/// A late pass may always read this fast.
+const MIN_CATCH_UP_RATE: f64 = (32 << 20) as f64;
 /// Longest wait at a time, because clocks jump and stores grow.
 const MAX_WAIT: Duration = Duration::from_secs(3600);
 
@@ -21,7 +25,9 @@ pub(crate) fn wait(
 ) -> Duration {
     let share = done as f64 / total.max(done).max(1) as f64;
     let due = period.mul_f64(BUSY_SHARE * share);
-    let shortest = Duration::from_secs_f64(step as f64 / MAX_BYTES_PER_SECOND);
+    let required_rate = total as f64 / (BUSY_SHARE * period.as_secs_f64()).max(1.0);
+    let max_rate = MIN_CATCH_UP_RATE.max(CATCH_UP_FACTOR * required_rate);
+    let shortest = Duration::from_secs_f64(step as f64 / max_rate);
     due.saturating_sub(elapsed).max(shortest).min(MAX_WAIT)
 }
 
@@ -54,11 +60,24 @@ mod tests {
         }
     }
 
-    /// 100 TiB cannot be read in a day at 32 MiB/s: the pass takes longer, and the disk stays usable.
+    /// 200 TiB in 14 days are 173 MiB/s.
     #[test]
-    fn a_late_pass_does_not_read_faster_than_the_limit() {
-        let wait = wait(DAY, 2 * DAY, 1 << 30, 100 << 40, 32 << 20);
-        assert_eq!(wait, Duration::from_secs(1));
+    fn a_large_store_is_scrubbed_within_the_period() {
+        let (period, total, step) = (14 * DAY, 200 << 40, 1 << 30);
+        let (mut elapsed, mut done) = (Duration::ZERO, 0);
+        while done < total {
+            done += step;
+            elapsed += wait(period, elapsed, done, total, step);
+        }
+        assert!(elapsed <= 13 * DAY, "{elapsed:?}");
+    }
+
+    #[test]
+    fn a_late_pass_catches_up_at_a_limited_rate() {
+        let small = wait(14 * DAY, 20 * DAY, 1 << 30, 100 << 30, 32 << 20);
+        assert_eq!(small, Duration::from_secs(1));
+        let large = wait(14 * DAY, 20 * DAY, 1 << 30, 200 << 40, 1 << 30);
+        assert_eq!(large.as_secs(), 1, "770 MiB/s");
     }
 
     #[test]

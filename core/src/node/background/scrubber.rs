@@ -11,7 +11,7 @@
 //! `Limits::scrub_every`.
 //!
 //! Always true:
-//! * the scrubber only reads, and passes on what it found. It reads the disk, not what memory has of it;
+//! * the scrubber only reads, and passes on what it found. It reads the device, bypassing the page cache;
 //! * its progress is on the disk (file `scrub`, in two copies), so that a node that restarts every day finishes a pass, too;
 //! * it reads about `STEP_BYTES` at a time, and no faster than `scrub_pace` allows.
 //!
@@ -451,14 +451,17 @@ impl Node {
     }
 
     async fn scrub_item(&self, pass: &mut Pass, item: Item) -> u64 {
-        match self.store.read_item(item).await {
+        match self.store.scrub_item(item).await {
             Ok(bytes) => {
                 self.store.damage.note_intact(item);
                 bytes.len() as u64
             }
             Err(ReadItemError::Other(KvError::Damaged(what))) => {
                 self.count_damage(pass, 1);
-                pass.name(Damaged::Item(item), what);
+                // A lost segment is reported once, not with each of its items.
+                if !matches!(self.store.locate(&item), Ok(Some((_, Some(_))))) {
+                    pass.name(Damaged::Item(item), what);
+                }
                 if let Ok(group) = self.router.groups.get(item.group()) {
                     group.replica.repair_queue.push_damaged_item(item);
                 }

@@ -20,7 +20,7 @@ use crate::engine::{EngineError, View};
 use crate::env::task;
 use crate::group::{Group, MemberStatus};
 use crate::ids::{BucketId, GroupId, VShard};
-use crate::log::Item;
+use crate::log::{Item, Stream};
 use crate::node::Node;
 use crate::node::background::Damaged;
 use crate::state::keys;
@@ -51,6 +51,10 @@ pub(super) enum Subject {
     },
     /// A position of the log of which nobody knows what lay there.
     Spot,
+    /// A log segment that is missing or truncated.
+    Segment(Stream, u32),
+    /// Another file of the data directory is missing. The line that reports it.
+    File(String),
     /// The group does not serve here.
     Group(GroupId),
 }
@@ -109,6 +113,21 @@ impl Node {
 
     pub(super) async fn inspect(&self, run: &Run, deep: bool) -> Result<Inspected, KvError> {
         let mut inspected = Inspected::default();
+        self.check_files(usize::MAX).await?;
+        for ((stream, number), what) in self.store.damage.segment_lines() {
+            inspected.add(Found {
+                subject: Subject::Segment(stream, number),
+                what,
+                object: None,
+            });
+        }
+        for what in self.missing_files() {
+            inspected.add(Found {
+                subject: Subject::File(what.clone()),
+                what,
+                object: None,
+            });
+        }
         let mut damaged = match deep {
             true => {
                 let progress = |done, total| {
@@ -314,6 +333,11 @@ impl Node {
                 .known()
                 .iter()
                 .any(|(item, _)| item.is_none()),
+            Subject::Segment(stream, number) => {
+                let lost = self.store.damage.segments();
+                !lost.iter().any(|(id, _)| *id == (*stream, *number))
+            }
+            Subject::File(what) => !self.missing_files().contains(what),
             Subject::Group(group) => match self.router.groups.find(*group) {
                 Some(group) => matches!(group.status(), MemberStatus::Serving { .. }),
                 None => true,
@@ -432,10 +456,11 @@ fn faults(
     // Chunks that are on their way; read only if something is missing.
     let mut awaited = None;
     for item in items_of_named(named) {
-        let what = match items.get(&item) {
-            Some(why) => why.clone(),
-            None if store.places.get(&item)?.is_some() => continue,
-            None => {
+        let what = match (items.get(&item), store.locate(&item)?) {
+            (Some(why), _) => why.clone(),
+            (None, Some((_, None))) => continue,
+            (None, Some((_, Some(lost)))) => format!("{item}: {lost}"),
+            (None, None) => {
                 if let (Item::Frame { chunk, .. }, Named::Run(run)) = (&item, named) {
                     let awaited = match &mut awaited {
                         Some(awaited) => awaited,

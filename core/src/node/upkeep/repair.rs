@@ -78,7 +78,11 @@ impl Node {
                 "nothing, if no object is named here: these bytes are probably not needed any more"
                     .to_owned()
             }
+            Subject::File(_) => "restore the file from a copy of the data directory".to_owned(),
             _ if !is_alone => ask_others.to_owned(),
+            Subject::Segment(..) => {
+                "put the file back, or overwrite, restore or delete the objects that are listed here".to_owned()
+            }
             Subject::Content { .. } | Subject::Damaged(Damaged::Item(_)) => {
                 "write the object again, restore it from a backup, or delete it".to_owned()
             }

@@ -1,5 +1,5 @@
-//! Appends that bypass the page cache (`O_DIRECT`), for the blob stream. Measurements, and why a torn write is
-//! harmless: [log-writes.md](../../../../../docs/decisions/log-writes.md).
+//! I/O that bypasses the page cache (`O_DIRECT`): appends for the blob stream, and reads for the scrubber. Measurements, and why a
+//! torn write is harmless: [log-writes.md](../../../../../docs/decisions/log-writes.md).
 //!
 //! ```text
 //!   before:  | block | block | tail..... |            a direct write takes whole blocks only,
@@ -51,12 +51,7 @@ impl Direct {
     /// `None`: the file system has no direct writes.
     pub(super) fn open(file: &fs::File) -> Option<Direct> {
         let len = file.metadata().ok()?.len();
-        // By descriptor, because the file may have another name by now.
-        let again = fs::OpenOptions::new()
-            .write(true)
-            .custom_flags(OFlags::DIRECT.bits() as i32)
-            .open(format!("/proc/self/fd/{}", file.as_raw_fd()))
-            .ok()?;
+        let again = reopen(file, fs::OpenOptions::new().write(true))?;
         Some(Direct {
             file: again,
             len,
@@ -117,6 +112,43 @@ impl Direct {
         self.tail = Some(end);
         Ok(Appended::Done)
     }
+}
+
+/// Opens the same file for direct I/O. `None`: the file system does not support it.
+fn reopen(file: &fs::File, options: &mut fs::OpenOptions) -> Option<fs::File> {
+    // By descriptor, because the file may have another name by now.
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let options = options.custom_flags(OFlags::DIRECT.bits() as i32);
+    options.open(path).ok()
+}
+
+/// Reads up to `buf.len()` bytes from the device. `None`: the file system refuses direct reads.
+pub(super) fn read(file: &fs::File, buf: &mut [u8], at: u64) -> io::Result<Option<usize>> {
+    // For one read only: opening costs far less than waiting for the device, and no second descriptor stays open.
+    let Some(direct) = reopen(file, fs::OpenOptions::new().read(true)) else {
+        return Ok(None);
+    };
+    let lead = (at % BLOCK as u64) as usize;
+    let length = (lead + buf.len()).next_multiple_of(BLOCK);
+    let mut memory = vec![0; length + BLOCK];
+    let skip = memory.as_ptr().align_offset(BLOCK);
+    let Some(blocks) = memory.get_mut(skip..skip + length) else {
+        return Ok(None);
+    };
+    let mut done = 0;
+    // A read ends within a block only at the end of the file.
+    while done < length && done.is_multiple_of(BLOCK) {
+        match rustix::io::pread(&direct, &mut blocks[done..], at - lead as u64 + done as u64) {
+            Ok(0) => break,
+            Ok(read) => done += read,
+            Err(Errno::INTR) => {}
+            Err(Errno::INVAL | Errno::OPNOTSUPP) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let read = done.saturating_sub(lead).min(buf.len());
+    buf[..read].copy_from_slice(&blocks[lead..lead + read]);
+    Ok(Some(read))
 }
 
 /// Writes whole blocks.

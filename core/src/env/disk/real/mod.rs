@@ -28,7 +28,9 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use rustix::fs::{FallocateFlags, FlockOperation, IFlags, Mode, OFlags, SeekFrom};
+use rustix::fs::{
+    AtFlags, FallocateFlags, FlockOperation, IFlags, Mode, OFlags, SeekFrom, StatxFlags,
+};
 use rustix::io::{Errno, ReadWriteFlags};
 
 use self::direct::{Appended, Direct};
@@ -268,6 +270,13 @@ impl File for RealFile {
         Some(Ok(done))
     }
 
+    fn read_uncached_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        match direct::read(&self.file, buf, at)? {
+            Some(read) => Ok(read),
+            None => self.read_at(buf, at),
+        }
+    }
+
     fn write_at<'a>(&'a self, parts: &'a [Bytes], at: u64) -> BoxFuture<'a, io::Result<()>> {
         async move { self.write(parts, at) }.boxed()
     }
@@ -304,6 +313,16 @@ impl File for RealFile {
 
     fn expect_appends(&self) {
         *self.direct.lock() = Direct::open(&self.file);
+    }
+
+    fn end_appends(&self) {
+        *self.direct.lock() = None;
+    }
+
+    fn is_deleted(&self) -> bool {
+        // Not fstat: asking for the timestamps makes recent kernels update them at the next write.
+        let stat = rustix::fs::statx(&self.file, c"", AtFlags::EMPTY_PATH, StatxFlags::NLINK);
+        stat.is_ok_and(|stat| stat.stx_mask & StatxFlags::NLINK.bits() != 0 && stat.stx_nlink == 0)
     }
 
     fn next_data(&self, at: u64) -> io::Result<Option<u64>> {
@@ -408,6 +427,29 @@ mod tests {
         let mut back = vec![0; 6];
         assert_eq!(file.read_at(&mut back, 16 << 20).unwrap(), 6);
         assert_eq!(&back, b"longer");
+    }
+
+    #[test]
+    fn uncached_reads_return_any_range() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = new_file(&dir, "f");
+        let bytes: Vec<u8> = (0..20_001).map(|at| (at % 251) as u8).collect();
+        block_on(file.write_at(&[bytes.clone().into()], 0)).unwrap();
+        for (at, len) in [(0, 4096), (1, 1), (4095, 4098), (19_000, 5000), (30_000, 9)] {
+            let mut back = vec![0; len];
+            let read = file.read_uncached_at(&mut back, at as u64).unwrap();
+            let expected = bytes.get(at..bytes.len().min(at + len)).unwrap_or_default();
+            assert_eq!(&back[..read], expected, "{len} bytes at {at}");
+        }
+    }
+
+    #[test]
+    fn an_open_file_knows_that_it_was_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = new_file(&dir, "f");
+        assert!(!file.is_deleted());
+        RealDisk.remove(&dir.path().join("f")).unwrap();
+        assert!(file.is_deleted());
     }
 
     #[test]

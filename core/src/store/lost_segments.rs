@@ -1,0 +1,86 @@
+//! Segments that are lost although the location index names items in them.
+//!
+//! Always true:
+//! * a lost segment is reported once, however many items it held;
+//! * it stays reported until the file is put back, or no item in the lost part is left;
+//! * the index keeps the locations of lost items, so putting the file back makes them readable again.
+//!
+//! Elsewhere: which files are lost (`log::loss`, `log::file_check`), repair from other members (`node::background::file_check`).
+
+use super::Store;
+use crate::engine::EngineError;
+use crate::ids::{GroupId, PayloadId};
+use crate::log::{Item, LostSegment, Place};
+
+/// Payloads that are looked up together.
+const PAGE: usize = 1024;
+
+impl Store {
+    /// The lost segment that took the record at this place, if there is one. Only meaningful for a place that the index names:
+    /// a segment that compaction has deleted counts as missing.
+    fn loss_at(&self, place: Place) -> Option<LostSegment> {
+        let lost = (self.log).segment_fault(place.stream, place.position.segment());
+        lost.filter(|lost| lost.fault.affects(place))
+    }
+
+    /// Where the index says that an item is stored, and the loss of that segment, if it is lost.
+    pub(crate) fn locate(
+        &self,
+        item: &Item,
+    ) -> Result<Option<(Place, Option<LostSegment>)>, EngineError> {
+        loop {
+            let Some(place) = self.places.get(item)? else {
+                return Ok(None);
+            };
+            let lost = self.loss_at(place);
+            // Compaction may have moved the item and deleted its segment between the two lookups.
+            if lost.is_none() || self.places.get(item)? == Some(place) {
+                return Ok(Some((place, lost)));
+            }
+        }
+    }
+
+    /// Whether an item is stored here, as far as that is known without reading it.
+    pub(crate) fn is_stored(&self, item: &Item) -> Result<bool, EngineError> {
+        Ok(matches!(self.locate(item)?, Some((_, None))))
+    }
+
+    /// Lost segments in which the index names items, ascending.
+    pub(crate) fn lost_segments(&self) -> Vec<LostSegment> {
+        let segments = self.places.segments().into_iter();
+        let lost =
+            segments.filter_map(|(stream, number, _)| self.log.segment_fault(stream, number));
+        // Checked again, because compaction may have emptied and deleted the segment in the meantime.
+        lost.filter(|lost| self.places.live(lost.stream, lost.number).items > 0)
+            .collect()
+    }
+
+    /// Forgets the payloads of entries after `applied` that the log has lost. No row names them, so nothing else would.
+    pub(crate) fn forget_lost_entries(
+        &self,
+        group: GroupId,
+        applied: u64,
+    ) -> Result<(), EngineError> {
+        let mut after = Item::Payload(PayloadId {
+            group,
+            index: applied,
+            term: u64::MAX,
+        });
+        loop {
+            let page = self.places.items(Some(&after), PAGE)?;
+            for item in &page {
+                let payload = match item {
+                    Item::Payload(payload) if payload.group == group => *payload,
+                    _ => return Ok(()),
+                };
+                if self.log.place_of(payload).is_none() && !self.is_stored(item)? {
+                    self.places.remove(item)?;
+                }
+            }
+            match page.last() {
+                Some(last) => after = *last,
+                None => return Ok(()),
+            }
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Files and directories that are removed, emptied or truncated. The outcome is complete data or an explicit error: never silence,
+//! a wrong answer or a hang. docs/damage.md describes each case.
+
+#![allow(clippy::unwrap_used)]
+
+mod cluster;
+mod single_node;
