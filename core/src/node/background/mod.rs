@@ -40,7 +40,8 @@ pub(super) fn start(node: &Arc<Node>) {
     node.keep(task::spawn_thread("merger", node.merger.clone().run()));
     let checkpoints = node.checkpoints.clone();
     node.keep(task::spawn(async move { checkpoints.run().await }));
-    node.keep(task::spawn(scrubber::run(Arc::downgrade(node))));
+    let job = node.router.jobs.register("scrub");
+    node.keep(task::spawn(scrubber::run(Arc::downgrade(node), job)));
     let job = node.router.jobs.register("cluster-version");
     node.keep(task::spawn(upgrade::run(Arc::downgrade(&node.host), job)));
     let job = node.router.jobs.register("file-check");

@@ -37,6 +37,7 @@ use crate::env::disk::Disk;
 use crate::env::task;
 use crate::group::{Group, checkpoint};
 use crate::ids::GroupId;
+use crate::jobs::Job;
 use crate::log::Item;
 use crate::node::Node;
 use crate::node::twin_file::{Found, TwinFile};
@@ -241,7 +242,7 @@ impl Node {
     }
 
     /// Does one step of the current pass. Returns the wait before the next one.
-    pub(crate) async fn scrub_turn(&self) -> Duration {
+    pub(crate) async fn scrub_turn(&self) -> Result<Duration, KvError> {
         let period = self.options.limits.scrub_every;
         let mut slot = self.scrubber.pass.lock().await;
         let pass = slot.get_or_insert_with(|| {
@@ -254,7 +255,7 @@ impl Node {
         if pass.is_over {
             let rest = scrub_pace::rest(period, pass.elapsed());
             if !rest.is_zero() {
-                return rest;
+                return Ok(rest);
             }
             *pass = Pass::begin(None, period);
         }
@@ -262,8 +263,8 @@ impl Node {
             pass.total = self.scrub_total();
         }
         pass.steps += 1;
-        match self.scrub_step(pass).await {
-            Ok(Some(step)) => {
+        let wait = match self.scrub_step(pass).await? {
+            Some(step) => {
                 pass.progress.done += step;
                 pass.progress.last_pass_ms = self.scrubber.counts.lock().last_pass_ms;
                 if clock::now() - pass.saved >= MIN_SAVE_INTERVAL.max(period / SAVES_PER_PERIOD) {
@@ -272,7 +273,7 @@ impl Node {
                 let done = pass.progress.done;
                 scrub_pace::wait(period, pass.elapsed(), done, pass.total, step)
             }
-            Ok(None) => {
+            None => {
                 self.end_pass(pass);
                 pass.is_over = true;
                 pass.progress = Progress {
@@ -282,11 +283,8 @@ impl Node {
                 self.save_progress(pass).await;
                 Duration::ZERO
             }
-            Err(error) => {
-                tracing::debug!(%error, "the scrubber could not go on");
-                RETRY_DELAY
-            }
-        }
+        };
+        Ok(wait)
     }
 
     async fn save_progress(&self, pass: &mut Pass) {
@@ -474,10 +472,10 @@ impl Node {
 }
 
 /// Scrubs for as long as the node runs.
-pub(crate) async fn run(node: std::sync::Weak<Node>) {
+pub(crate) async fn run(node: std::sync::Weak<Node>, job: Job) {
     loop {
         let Some(node) = node.upgrade() else { return };
-        let wait = node.scrub_turn().await;
+        let wait = job.report(node.scrub_turn().await).unwrap_or(RETRY_DELAY);
         drop(node);
         clock::sleep(wait).await;
     }

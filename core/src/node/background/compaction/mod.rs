@@ -204,7 +204,8 @@ impl Node {
                 survey.unpurged.push(usage);
             } else if usage.live.items == 0 {
                 survey.dead.push(usage.id);
-            } else {
+            } else if self.log.segment_fault(stream, number).is_none() {
+                // A lost segment stays as it is until it is repaired (`segment_repair`).
                 survey.movable.push(usage);
             }
         }
