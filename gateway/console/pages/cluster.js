@@ -15,7 +15,7 @@ async function load() {
     if (error instanceof Refused && error.code === "NotInCluster") return null;
     throw error;
   };
-  const [status, cluster] = await Promise.all([ask("GET", "/admin/v1/status"), ask("GET", "/admin/v1/cluster").catch(alone)]);
+  const [status, cluster] = await Promise.all([ask("GET", "/admin/v1/status"), ask("GET", "/admin/v1/cluster?partial=true").catch(alone)]);
   return { status, cluster };
 }
 

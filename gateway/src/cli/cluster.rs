@@ -90,6 +90,11 @@ struct NodeArgs {
 /// Path below `/admin/v1`, of a node of the cluster.
 pub(super) const PATH: &str = "/admin/v1/cluster";
 
+/// Requests the status, also from a cluster without a quorum.
+pub(super) fn status_call() -> Call {
+    Call::new(Method::GET).path(PATH).query("partial", "true")
+}
+
 pub(super) async fn ask<T: DeserializeOwned>(
     target: &TargetArgs,
     call: Call,
@@ -106,7 +111,7 @@ pub async fn invite(target: &TargetArgs) -> Result<Invitation, Failure> {
 }
 
 pub async fn status(target: &TargetArgs) -> Result<ClusterStatus, Failure> {
-    ask(target, Call::new(Method::GET).path(PATH)).await
+    ask(target, status_call()).await
 }
 
 pub async fn run(args: ClusterArgs, output: Output) -> Result<(), Failure> {

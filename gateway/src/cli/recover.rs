@@ -20,8 +20,9 @@ Examples:
   minikv recover --accept-loss                discard that, so that the server can start again
   minikv recover --group 3 --accept-loss      the same for group 3 only
 
-Stop the server first. The server, or `minikv status`, says when this command is needed and why. The loss consists of
-whole requests that were acknowledged; everything else stays as it was. Copy the data directory before you accept.";
+Stop the server first. The server, or `minikv status`, says when this command is needed and why.
+The loss consists of whole requests that were acknowledged; everything else stays as it was.
+Copy the data directory before you accept.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

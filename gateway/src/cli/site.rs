@@ -34,7 +34,7 @@ enum What {
         #[arg(long, value_name = "URL")]
         endpoint: String,
         /// Access key at the site
-        #[arg(long, value_name = "KEY")]
+        #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
         access_key: String,
         /// A file with its secret key
         #[arg(long, value_name = "FILE")]

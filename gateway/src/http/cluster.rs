@@ -70,12 +70,27 @@ pub(super) fn refused(error: &ClusterError) -> Response {
     refusal(status, code, &error.to_string())
 }
 
-pub async fn status(State(state): State<Arc<HttpState>>) -> Response {
+#[derive(Clone, PartialEq, Debug, Default, Deserialize, JsonSchema)]
+pub struct StatusOptions {
+    /// Without a quorum, return what the remaining nodes know instead of 503.
+    #[serde(default)]
+    pub partial: bool,
+}
+
+pub async fn status(
+    State(state): State<Arc<HttpState>>,
+    Query(options): Query<StatusOptions>,
+) -> Response {
     let Some(cluster) = &state.cluster else {
         return alone();
     };
     let node = state.probes.node();
     match node.overview().await {
+        Ok(overview) if !overview.quorum && !options.partial => {
+            let why =
+                "the cluster has no quorum; `minikv cluster status` shows which nodes are down";
+            refusal(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", why)
+        }
         Ok(overview) => answer(&ClusterStatus::of(node, &cluster.network.links(), overview)),
         Err(error) => refused(&error.into()),
     }

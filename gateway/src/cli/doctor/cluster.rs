@@ -1,10 +1,8 @@
 //! The server's cluster: whether every node is up and every group has a quorum.
 
-use http::Method;
-
 use super::Finding;
-use crate::cli::client::{Call, Client};
-use crate::cli::cluster::PATH;
+use crate::cli::client::Client;
+use crate::cli::cluster::status_call;
 use crate::cli::cluster_status::no_quorum;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::target::Target;
@@ -18,7 +16,7 @@ pub async fn look(target: &Target) -> Vec<Finding> {
     let Ok(client) = Client::admin(target.clone()) else {
         return Vec::new();
     };
-    let call = Call::new(Method::GET).path(PATH).service("minikv");
+    let call = status_call().service("minikv");
     match client.send_json(call).await {
         Ok(status) => findings(&status),
         Err(failure) => match failure.code.as_deref() {

@@ -143,6 +143,7 @@ fn of_cluster() -> Vec<Operation> {
     let tokens = "/admin/v1/cluster/gateway-tokens";
     vec![
         operation("cluster", GET, "/admin/v1/cluster", "Nodes and groups")
+            .query::<cluster::StatusOptions>()
             .answers::<ClusterStatus>()
             .or(&[409]),
         operation(

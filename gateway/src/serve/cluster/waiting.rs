@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::extract::Query;
 use http::{Method, Request, Response, StatusCode};
 use minikv_core::kv::{Credentials, KvError};
 use tokio::net::TcpListener;
@@ -20,7 +21,7 @@ use crate::auth::principal::Principal;
 use crate::config::Config;
 use crate::http::access::{self, Gate};
 use crate::http::bearer::Tokens;
-use crate::http::cluster::ClusterStatus;
+use crate::http::cluster::{ClusterStatus, StatusOptions};
 use crate::http::health::Probes;
 use crate::http::recover;
 use crate::s3::error::refusal;
@@ -65,6 +66,8 @@ impl Handler for Waiting {
         }
         if let Some(gate) = &self.gate
             && (request.method(), request.uri().path()) == (&Method::GET, "/admin/v1/cluster")
+            && Query::try_from_uri(request.uri())
+                .is_ok_and(|Query(StatusOptions { partial })| partial)
         {
             if let Err(refused) = access::admit(gate, request.map(Body::new)).await {
                 return refused;
