@@ -1,7 +1,7 @@
 //! Which segments compaction empties. Pure.
 //!
 //! ```text
-//!   tolerated garbage = min(live bytes / 4, spare space)        spare space: `Room::spare`, 0 on a full disk
+//!   tolerated garbage = min(live bytes / 4 - unused ends, spare space)        spare space: `Room::spare`, 0 on a full disk
 //! ```
 //! Always true:
 //! * segments with the largest share of garbage come first, and no more are chosen than it takes to reach the tolerated amount;
@@ -13,12 +13,13 @@ use std::cmp::Reverse;
 use crate::engine::place_ledger::LiveBytes;
 use crate::log::{self, Stream};
 
-/// While space is not short, garbage may reach the live bytes divided by this.
+/// While space is not short, garbage and unused ends together may reach the live bytes divided by this.
 const LIVE_PER_GARBAGE: u64 = 4;
-/// The least garbage, in thousandths of a segment, that is reclaimed while space is not short.
-const MIN_GARBAGE: u64 = 150;
-/// The same while space is short. It bounds the bytes moved to 99 for each byte freed.
-const MIN_GARBAGE_IF_SHORT: u64 = 10;
+/// While space is not short, a segment is emptied only if this many thousandths of it are not live.
+const MIN_NOT_LIVE: u64 = 150;
+/// The least garbage, in thousandths of a segment, that the background job reclaims. It bounds the bytes moved to 99 for each byte
+/// freed.
+const MIN_GARBAGE: u64 = 10;
 /// The same for `minikv compact`.
 const MIN_GARBAGE_ON_REQUEST: u64 = 1;
 
@@ -69,7 +70,7 @@ impl SegmentUsage {
         // Of an older segment only the live bytes are known. The estimate mistakes the unused end for garbage if the records differ
         // much in size, which costs one rewrite after a start, and none if the end is below the least share.
         let estimate = unused - unused % self.average_record();
-        if self.is_tracked || !self.is_share(estimate, MIN_GARBAGE_IF_SHORT) {
+        if self.is_tracked || !self.is_share(estimate, MIN_GARBAGE) {
             certain
         } else {
             certain.max(estimate)
@@ -85,14 +86,16 @@ impl SegmentUsage {
 pub(super) fn victims(segments: &[SegmentUsage], spare: u64, goal: Goal) -> Vec<SegmentUsage> {
     let live: u64 = segments.iter().map(SegmentUsage::packed).sum();
     let mut left: u64 = segments.iter().map(SegmentUsage::garbage).sum();
-    let least_share = |left: u64| match goal {
-        Goal::Everything => Some(MIN_GARBAGE_ON_REQUEST),
-        Goal::Balanced if left > spare => Some(MIN_GARBAGE_IF_SHORT),
-        Goal::Balanced if left > live / LIVE_PER_GARBAGE => Some(MIN_GARBAGE),
-        Goal::Balanced => None,
-    };
-    let is_wanted = |segment: &SegmentUsage, left: u64| {
-        least_share(left).is_some_and(|share| segment.is_share(segment.garbage(), share))
+    let all: u64 = segments.iter().map(|segment| segment.length).sum();
+    let unused_ends = all.saturating_sub(live + left);
+    let is_wanted = |segment: &SegmentUsage, left: u64| match goal {
+        Goal::Everything => segment.is_share(segment.garbage(), MIN_GARBAGE_ON_REQUEST),
+        Goal::Balanced => {
+            let not_live = segment.length.saturating_sub(segment.packed());
+            let is_bloated = left + unused_ends > live / LIVE_PER_GARBAGE;
+            segment.is_share(segment.garbage(), MIN_GARBAGE)
+                && (left > spare || (is_bloated && segment.is_share(not_live, MIN_NOT_LIVE)))
+        }
     };
     let candidates = segments.iter().filter(|segment| is_wanted(segment, left));
     let mut victims: Vec<SegmentUsage> = candidates.copied().collect();
@@ -192,6 +195,13 @@ mod tests {
         let chosen = victims(&segments, PLENTY, Goal::Balanced);
         let numbers: Vec<u32> = chosen.iter().map(|victim| victim.id.1).collect();
         assert_eq!(numbers, [6, 3]);
+    }
+
+    /// Seven frames leave an eighth of 8 MiB unused, so one deleted frame in each is already too much.
+    #[test]
+    fn unused_ends_count_against_the_tolerated_garbage() {
+        let segments = after_deletes(10, 8 * MIB, MIB, 7);
+        assert_ne!(victims(&segments, PLENTY, Goal::Balanced), []);
     }
 
     #[test]
