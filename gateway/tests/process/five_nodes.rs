@@ -117,12 +117,14 @@ impl Cluster {
         }
     }
 
-    /// A gateway writes no `credentials.toml`. This one makes the commands of a test use the gateway.
+    /// A gateway writes no `credentials.toml`. With this one the commands of a test use the gateway's S3 port. A gateway refuses some
+    /// admin commands, so those go to a node that does not host group 0.
     fn write_credentials(&self, dir: &Path, gateway: &Server) {
-        let of_node = self.nodes[0].1.path().join("minikv-data");
+        let mut homes = self.nodes.iter().map(|(_, home)| home.path());
+        let outside = homes.find(|home| json(home, &["status"])["groups"][0]["id"] != 0);
+        let of_node = outside.unwrap().join("minikv-data");
         let mut file = credentials::read(&of_node).unwrap().unwrap();
         file.s3_endpoint = gateway.ready["s3"].as_str().unwrap().to_owned();
-        file.http_endpoint = gateway.ready["http"].as_str().unwrap().to_owned();
         let data_dir = dir.join("minikv-data");
         std::fs::create_dir_all(&data_dir).unwrap();
         credentials::write(&data_dir, &file).unwrap();
