@@ -59,12 +59,13 @@ fn a_start_reads_no_sealed_segment_that_the_index_covers() {
         let history = disk.history();
         let reads = history.iter().filter(|op| op.kind == OpKind::Read);
         let files: std::collections::BTreeSet<_> = reads.map(|op| &op.path).collect();
-        assert!(files.len() <= 6, "{files:?}");
+        // The two manifests, the newest segment and the spare of each stream, and the oldest segment.
+        assert!(files.len() <= 7, "{files:?}");
         read_all(&log, &places).await;
     });
 }
 
-/// A start does not read these headers, so the check must.
+/// A start suspects a segment that is shorter than the one before. The check must find the others.
 #[test]
 fn the_check_finds_a_truncated_segment_that_no_start_reads() {
     use crate::env::disk::{Disk, Open};
@@ -75,10 +76,13 @@ fn the_check_finds_a_truncated_segment_that_no_start_reads() {
         log.complete_up_to(&[])
     });
     let disk = disk.after_kill();
-    let file = disk.open(&dir().join("blob-0000000050.seg"), Open::ReadWrite);
-    file.unwrap().set_len(8192).unwrap();
+    for name in ["blob-0000000049.seg", "blob-0000000050.seg"] {
+        let file = disk.open(&dir().join(name), Open::ReadWrite);
+        file.unwrap().set_len(8192).unwrap();
+    }
     sim::run(1, async {
         let log = open_with(&disk, options(), complete).await.unwrap().log;
+        assert!(log.segment_fault(Stream::Blob, 49).is_some());
         log.check_files(30).await.unwrap();
         assert_eq!(log.segment_fault(Stream::Blob, 50), None);
         log.check_files(30).await.unwrap();

@@ -92,8 +92,10 @@ async fn refills_after_deletes(node: &Node, nth: usize, size: usize) {
         2 * again >= deleted,
         "{deleted} of {count} objects of {size} bytes were deleted, and {again} fit"
     );
-    let moved = node.metrics().compaction_moved;
+    // Garbage that was released during the last seconds of the fill may still be reclaimed.
     clock::sleep(Duration::from_secs(10)).await;
+    let moved = node.metrics().compaction_moved;
+    clock::sleep(Duration::from_secs(20)).await;
     assert_eq!(node.metrics().compaction_moved, moved, "moved for no gain");
     check_survivors(&kv, &bucket, nth, count, size).await;
 }
