@@ -453,6 +453,9 @@ fn ask_of_damage(dir: &Path, answers: &mut Answers) {
     assert!(damaged, "the object is in no log");
 
     let server = Server::start(dir, &[]);
+    // A denied request gives the audit trail a record to write. The killed server may have left none.
+    let denied = ["delete", "demo/a", "--access-key", "a", "--secret-key", "b"];
+    assert_eq!(run(dir, &denied).status.code(), Some(4));
     wait_for_failing_job(dir, "audit-trail");
     answers.add(STATUS, &ok(dir, &["status", "--json"]));
     answers.add("repair", &text(&run(dir, &["repair", "--json"]).stdout));
