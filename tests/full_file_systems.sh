@@ -50,6 +50,17 @@ fill() { # Some file systems find more space after a sync.
   done
 }
 
+compact() { # It borrows reserved space for a checkpoint.
+  if [ "$kind" != btrfs ]; then
+    "$binary" compact --data-dir "$disk/data" >/dev/null || fail "compact on the full disk"
+    return
+  fi
+  # A full btrfs may reject both the rewrite of credentials.toml and the checkpoint: docs/operations.md.
+  local output
+  output=$("$binary" compact --data-dir "$disk/data" --http-endpoint "http://127.0.0.1:$((port + 1))" 2>&1) ||
+    [[ $output == *"No space left on device"* ]] || fail "compact on the full disk: $output"
+}
+
 for kind in "$@"; do
   rm -f "$home/image"
   truncate -s 512M "$home/image"
@@ -67,8 +78,7 @@ for kind in "$@"; do
       key=$((key + 1))
       s3 "/$key" -X DELETE || fail "DELETE $key on the full disk"
     done
-    # It borrows reserved space for a checkpoint.
-    "$binary" compact --data-dir "$disk/data" >/dev/null || fail "compact on the full disk"
+    compact
     stop $signal
     fill
     start
