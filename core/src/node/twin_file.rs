@@ -6,7 +6,7 @@
 //! Always true:
 //! * at least one of `NAME` and `NAME.twin` is intact on the disk at every moment of a replacement: the second is written only
 //!   after the first is durable;
-//! * a copy that fails its checksum is never used. Whoever reads the file writes it again from the other copy;
+//! * a copy that fails its checksum is never used. The reader restores it from the other copy;
 //! * a replacement needs no free space unless the file grows by a block: on a full disk each copy is overwritten in place.
 
 use std::io;

@@ -930,7 +930,7 @@ impl MemberRole {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Uncovered {
-    /// There is none, or the feed did not record it.
+    /// No older version exists, or the feed did not record it.
     Unspecified = 0,
     Object = 1,
     Marker = 2,
