@@ -186,6 +186,10 @@ async fn rewrite(segments: &SegmentsByNumber, end: &ScanEnd) -> Result<u64, LogE
         }
         let io = |error: std::io::Error| io_error("writing again", &segment.path, error);
         let file = &*segment.file;
+        // A truncation may have removed only zeros of the last record, which then still verifies.
+        if file.len().map_err(io)? < u64::from(stop.offset()) {
+            file.set_len(u64::from(stop.offset())).map_err(io)?;
+        }
         copy_range(file, file, from..stop.offset())
             .await
             .map_err(io)?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::harness::*;
 use super::layout::{What, layout, log_id};
 use crate::env::clock;
+use crate::env::disk::Open;
 use crate::env::sim::{self, Choice, SimDisk};
 use crate::ids::GroupId;
 use crate::log::checksum::Stamp;
@@ -799,4 +800,30 @@ fn entries_before_a_damaged_one_are_returned() {
             Err(LogError::EntryDamaged { index: 4, .. })
         ));
     });
+}
+
+/// Includes the cuts that remove only padding, after which the last record still verifies.
+#[test]
+fn a_segment_truncated_at_any_length_opens_and_reports_the_loss() {
+    let whole = full_log(false);
+    for stream in Stream::ALL {
+        let spots = layout(&whole, stream);
+        let last = spots.last().unwrap();
+        let bytes = whole.contents(&last.path).unwrap();
+        let spots = spots.iter().filter(|spot| spot.path == last.path);
+        for length in spots.flat_map(|spot| [spot.bytes.start, spot.bytes.end - 1]) {
+            let disk = whole.after_kill();
+            let is_reported = sim::run(1, async {
+                let file = disk.env().disk.open(&last.path, Open::ReadWrite).unwrap();
+                file.set_len(length).unwrap();
+                !open(&disk).await.recovered.lost.is_empty()
+            });
+            let lost_data = bytes[length as usize..].iter().any(|byte| *byte != 0);
+            assert!(is_reported || !lost_data, "{stream} cut at {length}");
+            // The log continues after the loss.
+            reopen(&disk.after_kill(), async |opened| {
+                opened.log.framed(9, 100).await.unwrap();
+            });
+        }
+    }
 }
