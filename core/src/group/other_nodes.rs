@@ -88,6 +88,11 @@ impl OtherNodes {
         nodes
     }
 
+    pub(super) fn is_placed_on(&self, group: GroupId, node: NodeId) -> bool {
+        self.cluster_cache
+            .with(|known| known.wanted(group).unwrap_or_default().contains(&node.0))
+    }
+
     /// See `ClusterCache::now_ms`.
     pub(super) fn now_ms(&self) -> u64 {
         self.cluster_cache.now_ms()

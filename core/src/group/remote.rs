@@ -162,7 +162,8 @@ impl Group {
             }
             let all = fetched.rows.and(missing);
             let deadline = clock::now() + READ_TIMEOUT;
-            let mut why = "no node is known that has it".to_owned();
+            // Nodes without a member are tried too. Their errors must not hide why the members failed.
+            let (mut member_error, mut other_error) = (None, None);
             let mut asked = FuturesUnordered::new();
             // Those that have not answered yet.
             let mut silent = BTreeSet::new();
@@ -183,7 +184,7 @@ impl Group {
                     continue;
                 };
                 silent.remove(&node);
-                match answer {
+                let failure = match answer {
                     Ok(reply::What::Rows(answer)) if answer.refused.is_empty() => {
                         others.note_seen(answer.applied);
                         let mut new = Fetched {
@@ -195,16 +196,22 @@ impl Group {
                             *fetched = new;
                             return Ok(());
                         }
-                        why = "rows were asked for and others came".to_owned();
+                        "the response has other rows than were requested".to_owned()
                     }
-                    Ok(reply::What::Rows(answer)) => why = answer.refused,
-                    Ok(_) => why = "no answer to the question".to_owned(),
-                    Err(error) => why = error.to_string(),
+                    Ok(reply::What::Rows(answer)) => answer.refused,
+                    Ok(_) => "unexpected response".to_owned(),
+                    Err(error) => error.to_string(),
+                };
+                if others.is_placed_on(self.id, node) {
+                    member_error = Some(failure);
+                } else {
+                    other_error = Some(failure);
                 }
                 others.turn_from(node);
                 clock::sleep(RETRY_DELAY).await;
             }
-            Err(self.unavailable(&why))
+            let why = member_error.or(other_error);
+            Err(self.unavailable(why.as_deref().unwrap_or("no other node has responded")))
         })
     }
 }

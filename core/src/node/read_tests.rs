@@ -22,3 +22,22 @@ fn read_is_retried_when_the_round_that_it_joined_fails() {
         read.unwrap();
     });
 }
+
+/// The nodes without a member respond at once, and so respond last.
+#[test]
+fn failed_remote_read_reports_the_error_of_a_member() {
+    run(1, async {
+        let nodes = Nodes::five_with_three_replicas(1, |_| {}).await;
+        let id = GroupId(1);
+        let group = |node| nodes.node(node).router.groups.get(id).unwrap();
+        let (others, members): (Vec<u64>, Vec<u64>) =
+            (1..=5).partition(|node| group(*node).is_remote());
+        for member in &members {
+            nodes.net.cut(others[0], *member);
+        }
+        let read = group(others[0]).query(|_| Ok(())).await;
+        let error = read.unwrap_err().to_string();
+        let names = |node: &u64| error.contains(&format!("node {node} cannot be reached"));
+        assert!(members.iter().any(names), "{error}");
+    });
+}
