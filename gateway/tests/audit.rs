@@ -41,9 +41,13 @@ const BOB: [&str; 4] = [
 ];
 
 fn start(dir: &Path) -> Server {
+    start_by(Server::start, dir)
+}
+
+fn start_by(start: fn(&Path, &[&str]) -> Server, dir: &Path) -> Server {
     std::fs::write(dir.join("minikv.toml"), USERS).unwrap();
     std::fs::write(dir.join("file"), "some words").unwrap();
-    Server::start(dir, &["--config", "minikv.toml"])
+    start(dir, &["--config", "minikv.toml"])
 }
 
 fn records(dir: &Path, args: &[&str]) -> Vec<Value> {
@@ -135,14 +139,14 @@ fn who_deleted_this_is_answered() {
 fn a_killed_server_keeps_its_records() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let server = start(dir);
+    let server = start_by(Server::start_node, dir);
     ok(dir, &["put", "kv/early", "file"]);
     std::thread::sleep(Duration::from_millis(1_100));
     ok(dir, &["put", "kv/late", "file"]);
     std::thread::sleep(Duration::from_millis(300));
     server.signal("KILL");
     server.end();
-    let server = start(dir);
+    let server = start_by(Server::start_node, dir);
     for key in ["early", "late"] {
         let put = ["--key", key, "--action", "PutObject", "--outcome", "ok"];
         let found = wait_for(dir, &put);
@@ -155,7 +159,7 @@ fn a_killed_server_keeps_its_records() {
     let left = std::fs::read_dir(dir.join("minikv-data/audit")).unwrap();
     let left: Vec<_> = left.map(|entry| entry.unwrap().file_name()).collect();
     assert!(left.is_empty(), "{left:?}");
-    let _server = start(dir);
+    let _server = start_by(Server::start_node, dir);
     assert_eq!(
         records(dir, &["--key", "late", "--action", "DeleteObject"]).len(),
         1
@@ -166,7 +170,7 @@ fn a_killed_server_keeps_its_records() {
 fn without_a_trail_the_server_says_so() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let _server = Server::start(dir, &["--audit=false"]);
+    let _server = Server::start_node(dir, &["--audit=false"]);
     let failed = run(dir, &["audit", "tail"]);
     let said = text(&failed.stderr);
     assert!(said.contains("audit = true"), "{said}");

@@ -10,6 +10,7 @@ mod process;
 #[path = "process/signed.rs"]
 mod signed;
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use process::{Server, http_whole, ok};
@@ -111,8 +112,12 @@ fn fetch(method: &str, url: &str, origin: &str, body: &str) -> Answer {
 }
 
 fn start() -> (TempDir, Server, Key) {
+    start_by(Server::start)
+}
+
+fn start_by(start: fn(&Path, &[&str]) -> Server) -> (TempDir, Server, Key) {
     let home = tempfile::tempdir().unwrap();
-    let server = Server::start(home.path(), &[]);
+    let server = start(home.path(), &[]);
     let root = Key::of_root(home.path());
     (home, server, root)
 }
@@ -306,7 +311,7 @@ fn a_request_of_a_session_that_is_over_says_so() {
 /// What somebody makes in the console is as good as if they had signed the request: it does not end with the session.
 #[test]
 fn keys_that_are_made_in_the_console_last_as_long_as_was_asked() {
-    let (home, server, _) = start();
+    let (home, server, _) = start_by(Server::start_node);
     let alice = user(&home, "alice", "tenant-admin");
     let page = Page::sign_in(&server, &alice);
     let create = |body: &str| {
@@ -358,7 +363,7 @@ fn keys_that_are_made_in_the_console_last_as_long_as_was_asked() {
 /// The new secret signs in again; the session of the old one is over.
 #[test]
 fn somebody_gives_their_own_key_a_new_secret() {
-    let (home, server, _) = start();
+    let (home, server, _) = start_by(Server::start_node);
     let alice = user(&home, "alice", "tenant-admin");
     let page = Page::sign_in(&server, &alice);
     let rotate = format!("/admin/v1/access-keys/{}/rotate", alice.access_key);
@@ -468,7 +473,7 @@ fn buckets_with_own_names_are_shown_and_shared_like_others() {
 /// Somebody who manages a tenant is offered what they may do: the roles of their tenant, and no policy or user beyond that.
 #[test]
 fn what_a_tenant_admin_may_give_and_manage_is_told() {
-    let (home, server, _) = start();
+    let (home, server, _) = start_by(Server::start_node);
     let alice = user(&home, "alice", "tenant-admin");
     user(&home, "oper", "operator");
     user(&home, "bob", "readonly");
@@ -503,12 +508,12 @@ fn what_a_tenant_admin_may_give_and_manage_is_told() {
 /// What was stored is still known after a restart, and each tenant sees its own.
 #[test]
 fn usage_over_time_survives_a_restart() {
-    let (home, server, root) = start();
+    let (home, server, root) = start_by(Server::start_node);
     let page = Page::sign_in(&server, &root);
     assert_eq!(page.ask("PUT", "/kv/v1/demo/a", "hello").status, 200);
     server.stop();
     assert!(home.path().join("minikv-data/usage-history.json").exists());
-    let server = Server::start(home.path(), &[]);
+    let server = Server::start_node(home.path(), &[]);
     let page = Page::sign_in(&server, &root);
     let read = |page: &Page, query: &str| {
         let answer = page.ask("GET", &format!("/admin/v1/usage/history{query}"), "");

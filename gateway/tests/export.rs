@@ -30,6 +30,9 @@ fn changes(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
 /// Whoever leaves takes plain files along, also from a machine whose server does not run any more.
 #[test]
 fn objects_are_exported_as_plain_files_from_a_running_and_from_a_killed_server() {
+    if process::five_nodes::skips("exports from the data directory") {
+        return;
+    }
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let server = Server::start(dir, &[]);
@@ -73,6 +76,9 @@ fn objects_are_exported_as_plain_files_from_a_running_and_from_a_killed_server()
 /// A server on this disk would refuse every listing until somebody accepts the loss of an entry.
 #[test]
 fn a_damaged_disk_gives_all_that_is_whole_and_names_the_rest() {
+    if process::five_nodes::skips("damages the only copy") {
+        return;
+    }
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let server = Server::start(dir, &[]);

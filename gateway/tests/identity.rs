@@ -213,7 +213,7 @@ fn key_ends_when_it_says() {
 fn token_opens_the_http_port_as_its_key_does() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     ok(dir, &["user", "create", "boss", "--policy", "tenant-admin"]);
     let key = new_key(dir, &["--user", "boss"]);
     let token = |key: &Key| {

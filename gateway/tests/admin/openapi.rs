@@ -191,6 +191,9 @@ fn route<'a>(document: &'a Value, path: &str) -> &'a String {
 /// Whoever generates a client from the document can read every answer.
 #[test]
 fn every_answer_is_as_the_document_says() {
+    if super::process::five_nodes::skips("founds its own cluster") {
+        return;
+    }
     let home = tempfile::tempdir().unwrap();
     // A cluster of one node.
     let own = format!("127.0.0.1:{}", minikv_tests::server::free_port());

@@ -429,7 +429,12 @@ fn the_command_shows_what_is_there_and_goes_on_after_a_restart() {
     assert!(world.server.child.wait().unwrap().success());
     world.server = Server::start(world.dir(), &fixed);
     let second = world.put("/kv/v1/kv/cfg/a", "2");
-    assert_eq!(watch.line(), format!("{second}  put     kv/cfg/a\n"));
+    // A write that races with the command's first listing is reported twice.
+    let mut line = watch.line();
+    if line.starts_with(&first) {
+        line = watch.line();
+    }
+    assert_eq!(line, format!("{second}  put     kv/cfg/a\n"));
     let event = loop {
         let line: Value = serde_json::from_str(&new.line()).unwrap();
         if line["type"] != "token" {

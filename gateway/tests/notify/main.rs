@@ -181,8 +181,7 @@ fn a_dead_receiver_blocks_nobody_and_is_shown() {
     assert!(shown["error"].as_str().unwrap().contains("500"), "{shown}");
     assert!(shown["waiting_since"].is_string(), "{shown}");
     assert!(world.target("lives")["error"].is_null());
-    let (status, metrics) = process::http(&world.server.http, "GET", "/metrics", &[], b"");
-    assert_eq!(status, 200);
+    let metrics = process::all_metrics(world.home.path(), &world.server);
     for line in [
         "minikv_notification_delivered_events_total{target=\"lives\"} 20",
         "minikv_notification_delivered_events_total{target=\"dead\"} 0",

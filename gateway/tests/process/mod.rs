@@ -7,7 +7,7 @@
     reason = "a real process lives in real time"
 )]
 
-mod five_nodes;
+pub mod five_nodes;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -95,10 +95,20 @@ impl Server {
         args: &[&str],
         variables: &[(&str, &str)],
     ) -> Result<Server, String> {
-        if five_nodes::is_enabled() {
+        // A store that the test has restored or copied into `dir` is a single node.
+        if five_nodes::is_enabled() && !dir.join("minikv-data/log").exists() {
             return five_nodes::start_gateway(dir, args, variables);
         }
         Server::spawn(dir, args, variables)
+    }
+
+    /// As `start`, for tests of what a gateway does not do: change users and keys, or keep files in a data directory.
+    pub fn start_node(dir: &Path, args: &[&str]) -> Server {
+        if !five_nodes::is_enabled() {
+            return Server::start(dir, args);
+        }
+        five_nodes::start_fifth_node(dir, args)
+            .unwrap_or_else(|words| panic!("the server did not start: {words}"))
     }
 
     fn spawn(dir: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<Server, String> {
@@ -214,6 +224,17 @@ pub fn http_whole(
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).unwrap();
     text(&answer)
+}
+
+/// The metrics of the server in `dir`, followed by those of the other nodes if it is in a cluster of five.
+pub fn all_metrics(dir: &Path, server: &Server) -> String {
+    let addresses = [vec![server.http.clone()], five_nodes::http_addresses(dir)].concat();
+    let metrics = addresses.iter().map(|address| {
+        let (status, metrics) = http(address, "GET", "/metrics", &[], b"");
+        assert_eq!(status, 200, "{metrics}");
+        metrics
+    });
+    metrics.collect()
 }
 
 /// The repository's root.

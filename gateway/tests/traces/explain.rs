@@ -68,7 +68,7 @@ impl World {
 #[test]
 fn a_refusal_is_explained_to_those_whom_it_concerns() {
     let home = tempfile::tempdir().unwrap();
-    let server = Server::start(home.path(), &[]);
+    let server = Server::start_node(home.path(), &[]);
     let world = World { home, server };
     let root = Key::of_root(world.home.path());
     for tenant in ["acme", "umbrella"] {

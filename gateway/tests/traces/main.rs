@@ -99,8 +99,13 @@ fn a_request_is_a_span_of_its_callers_trace_with_a_span_for_each_step() {
     }
     assert_eq!(said("aws.request_id").len(), 16);
     let names: Vec<&str> = steps.iter().map(|step| &*step.name).collect();
-    for step in ["fsync and commit", "apply"] {
-        assert!(names.contains(&step), "{names:?}");
+    let expected: &[&str] = if process::five_nodes::is_enabled() {
+        &["ask the leader"]
+    } else {
+        &["fsync and commit", "apply"]
+    };
+    for step in expected {
+        assert!(names.contains(step), "{names:?}");
     }
     for step in &steps {
         assert_eq!(step.trace_id, span.trace_id);

@@ -347,6 +347,9 @@ async fn versions_of_a_key_may_each_be_compressed_or_not() {
 /// A flipped bit on the disk ends the answer before the damaged block.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_block_on_disk_breaks_the_answer() {
+    if crate::process::five_nodes::skips("damages the only copy") {
+        return;
+    }
     let world = World::with_bucket().await;
     set(&world, "bucket", Some(Codec::Lz4)).await;
     let body = text(3_000_000);

@@ -237,6 +237,9 @@ fn memchr(hay: &[u8], needle: &[u8]) -> bool {
 /// Neither an object's bytes nor a client's key can be read from a stolen disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_lies_on_disk_is_ciphertext() {
+    if crate::process::five_nodes::skips("reads the data directory") {
+        return;
+    }
     let world = World::with_bucket().await;
     let small: &[u8] = b"a small secret that travels inline with its entry";
     let large = noise(300_000);

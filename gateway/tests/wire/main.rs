@@ -11,6 +11,7 @@ mod bodies;
 mod buckets;
 mod checksums;
 mod client;
+mod cluster;
 mod compression;
 mod copies;
 mod cors;
@@ -28,6 +29,8 @@ mod multipart;
 mod objects;
 mod operations;
 mod policies;
+#[path = "../process/mod.rs"]
+mod process;
 mod sessions;
 mod settings;
 mod signatures;

@@ -18,6 +18,8 @@ use minikv_core::kv::lifecycle::LifecycleCounts;
 use minikv_core::node::{Limits, Node, NodeOptions};
 
 pub use crate::client::*;
+use crate::cluster::GatewayCluster;
+use crate::process::five_nodes;
 
 pub const ACCESS_KEY: &str = "AKTEST";
 pub const SECRET_KEY: &str = "secret/of+the=test";
@@ -29,6 +31,8 @@ pub struct World {
     pub ops: OpContext,
     node: Arc<Node>,
     dir: tempfile::TempDir,
+    /// `node` is then a gateway.
+    cluster: Option<GatewayCluster>,
 }
 
 impl World {
@@ -82,7 +86,12 @@ impl World {
             lifecycle: Some(Arc::new(Calendar::new(day))),
             ..NodeOptions::new(dir.path())
         };
-        let node = Node::start(Env::real(), options).await.unwrap();
+        let (cluster, node) = if five_nodes::is_enabled() {
+            let (cluster, gateway) = GatewayCluster::start(day).await;
+            (Some(cluster), gateway)
+        } else {
+            (None, Node::start(Env::real(), options).await.unwrap())
+        };
         let mut ring = KeyRing::new("main", new_key()).unwrap();
         ring.add("payroll", new_key()).unwrap();
         let ctx = OpContext::new(Store::local(node.kv()), &root, ring).in_region(region);
@@ -94,6 +103,7 @@ impl World {
             ops: ctx,
             node,
             dir,
+            cluster,
         }
     }
 
@@ -123,13 +133,16 @@ impl World {
 
     /// Stored bytes that are charged.
     pub async fn bytes(&self) -> u64 {
-        let status = self.node.status().await;
-        status.groups.iter().map(|group| group.usage.bytes).sum()
+        let tenants = self.node.kv().usage_of_tenants().await.unwrap();
+        tenants.iter().map(|tenant| tenant.usage.bytes).sum()
     }
 
     /// Counters of lifecycle rules.
     pub async fn aged(&self) -> LifecycleCounts {
-        self.node.status().await.lifecycle
+        match &self.cluster {
+            Some(cluster) => cluster.lifecycle_counts(),
+            None => self.node.status().await.lifecycle,
+        }
     }
 
     pub async fn stop(self) {
