@@ -40,12 +40,7 @@ fn basic(key: &Key) -> String {
 impl World {
     async fn start(args: &[&str]) -> World {
         let home = tempfile::tempdir().unwrap();
-        // The CA of `--tls auto` is kept in a data directory, which a gateway lacks.
-        let server = if args.contains(&"auto") {
-            Server::start_node(home.path(), args)
-        } else {
-            Server::start(home.path(), args)
-        };
+        let server = Server::start(home.path(), args);
         let root = Key::of_root(home.path());
         let client = Client::connect(&server).await.with(&basic(&root));
         World {

@@ -1,6 +1,7 @@
 //! A webhook on this machine: it keeps what it was sent, and can die and come back.
 #![allow(dead_code, reason = "each test uses another part")]
 
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
@@ -95,15 +96,20 @@ impl Receiver {
         self.sent().iter().map(Sent::event).collect()
     }
 
-    /// Waits until everything has come that is asked for, in whatever order.
+    /// Waits until each event has arrived as often as it is listed, in any order. A redelivery does not count.
     pub fn expect(&self, events: &[&str]) {
         let began = Instant::now();
         loop {
-            let came = self.events();
-            if events
+            let sent = self.sent();
+            let came: BTreeSet<_> = sent
                 .iter()
-                .all(|event| came.iter().any(|one| one == event))
-            {
+                .map(|one| (one.event(), one.sequencer()))
+                .collect();
+            let has_arrived = |event: &&str| {
+                let listed = events.iter().filter(|other| *other == event).count();
+                came.iter().filter(|(name, _)| name == event).count() >= listed
+            };
+            if events.iter().all(has_arrived) {
                 return;
             }
             let waited = began.elapsed();

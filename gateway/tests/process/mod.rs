@@ -95,6 +95,10 @@ impl Server {
         args: &[&str],
         variables: &[(&str, &str)],
     ) -> Result<Server, String> {
+        // The CA of `--tls auto` is kept in a data directory, which a gateway lacks.
+        if five_nodes::is_enabled() && args.ends_with(&["--tls", "auto"]) {
+            return five_nodes::start_fifth_node(dir, args);
+        }
         // A store that the test has restored or copied into `dir` is a single node.
         if five_nodes::is_enabled() && !dir.join("minikv-data/log").exists() {
             return five_nodes::start_gateway(dir, args, variables);

@@ -188,7 +188,7 @@ fn a_site_that_was_away_catches_up_also_after_a_kill_of_the_first() {
             false => Err(status.to_string()),
         }
     });
-    let (_, metrics) = process::http(&pair.here.server().http, "GET", "/metrics", &[], b"");
+    let metrics = process::all_metrics(pair.here.home.path(), pair.here.server());
     assert!(
         metrics.contains("minikv_replication_lag_seconds{site=\"away\"} 0"),
         "{metrics}"

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::process::{Server, fails, http_whole, ok, run, text};
+use super::process::{Server, fails, five_nodes, http_whole, ok, run, text};
 use super::signed::Key;
 
 struct World {
@@ -105,11 +105,15 @@ fn a_refusal_is_explained_to_those_whom_it_concerns() {
     for words in [
         "PutObject acme-photos/a.jpg: 200",
         "boss",
-        "fsync and commit, group",
         "10 bytes received",
     ] {
         assert!(shown.contains(words), "{words} in {shown}");
     }
+    let is_forwarded = five_nodes::is_enabled() && shown.contains("ask the leader, group");
+    assert!(
+        is_forwarded || shown.contains("fsync and commit, group"),
+        "{shown}"
+    );
     // A wrong signature, and a read, which no trail has.
     let forger = Key {
         secret_key: "not-the-secret".to_owned(),
@@ -128,7 +132,7 @@ fn a_refusal_is_explained_to_those_whom_it_concerns() {
     // After a restart, the trail still has what was refused.
     let World { home, server } = world;
     assert_eq!(server.stop().0, Some(0));
-    let server = Server::start(home.path(), &[]);
+    let server = Server::start_node(home.path(), &[]);
     let world = World { home, server };
     let shown = world.run(&["explain", &refused]);
     assert!(

@@ -61,6 +61,11 @@ impl GatewayCluster {
         (cluster, node)
     }
 
+    /// Runs an admin command on a node, because a gateway may not change users or keys. Returns its output.
+    pub fn command(&self, args: &[&str]) -> String {
+        ok(self.nodes.homes().next().unwrap(), args)
+    }
+
     /// What lifecycle rules have removed, summed over the nodes.
     pub fn lifecycle_counts(&self) -> LifecycleCounts {
         let statuses = self.nodes.statuses();

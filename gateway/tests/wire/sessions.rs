@@ -67,6 +67,13 @@ const OF_FILE: Keys = ("OFFILE", "a-users-secret");
 
 /// A user of the directory in the tenant of `bucket`, with everything that root has there.
 async fn add_member(world: &World, policy: &str) -> Keys {
+    if let Some(cluster) = &world.cluster {
+        cluster.command(&["user", "create", "alice", "--policy", policy]);
+        let made = cluster.command(&["access-key", "create", "--user", "alice", "--json"]);
+        let made: serde_json::Value = serde_json::from_str(&made).unwrap();
+        let text = |name: &str| kept(made[name].as_str().unwrap());
+        return (text("access_key"), text("secret_key"));
+    }
     let root = Principal::root(ACCESS_KEY);
     let by = Rights {
         who: &root,
@@ -176,15 +183,21 @@ async fn a_session_ends_with_the_key_that_it_was_made_from() {
         all_tenants: true,
     };
     let identities = world.ops.identities();
-    for life in [Life::Disable, Life::Enable] {
-        identities.change_key(by, member.0, life).await.unwrap();
+    for (life, command) in [(Life::Disable, "disable"), (Life::Enable, "enable")] {
+        match &world.cluster {
+            Some(cluster) => _ = cluster.command(&["access-key", command, member.0]),
+            None => _ = identities.change_key(by, member.0, life).await.unwrap(),
+        }
         let reply = get().await;
         match life {
             Life::Enable => assert_eq!(reply.text(), "x"),
             _ => reply.refused(403, "InvalidAccessKeyId"),
         }
     }
-    identities.rotate_key(by, member.0).await.unwrap();
+    match &world.cluster {
+        Some(cluster) => _ = cluster.command(&["access-key", "rotate", member.0]),
+        None => _ = identities.rotate_key(by, member.0).await.unwrap(),
+    }
     let rotated = get().await;
     assert!([400, 403].contains(&rotated.status), "{}", rotated.text());
     get().await.refused(400, "InvalidToken");

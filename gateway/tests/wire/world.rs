@@ -31,8 +31,8 @@ pub struct World {
     pub ops: OpContext,
     node: Arc<Node>,
     dir: tempfile::TempDir,
-    /// `node` is then a gateway.
-    cluster: Option<GatewayCluster>,
+    /// If there is one, `node` is its gateway.
+    pub cluster: Option<GatewayCluster>,
 }
 
 impl World {
@@ -92,7 +92,12 @@ impl World {
         } else {
             (None, Node::start(Env::real(), options).await.unwrap())
         };
-        let mut ring = KeyRing::new("main", new_key()).unwrap();
+        let mut ring = match cluster {
+            Some(_) => minikv::serve::cluster::ring::read(&node.kv())
+                .await
+                .unwrap(),
+            None => KeyRing::new("main", new_key()).unwrap(),
+        };
         ring.add("payroll", new_key()).unwrap();
         let ctx = OpContext::new(Store::local(node.kv()), &root, ring).in_region(region);
         let keys = ctx.keys().clone();
