@@ -35,7 +35,8 @@ fn failed_remote_read_reports_the_error_of_a_member() {
         for member in &members {
             nodes.net.cut(others[0], *member);
         }
-        let read = group(others[0]).query(|_| Ok(())).await;
+        let remote = group(others[0]);
+        let read = remote.query(|view| view.get(b"key")).await;
         let error = read.unwrap_err().to_string();
         let names = |node: &u64| error.contains(&format!("node {node} cannot be reached"));
         assert!(members.iter().any(names), "{error}");

@@ -68,6 +68,7 @@ const OF_FILE: Keys = ("OFFILE", "a-users-secret");
 /// A user of the directory in the tenant of `bucket`, with everything that root has there.
 async fn add_member(world: &World, policy: &str) -> Keys {
     if let Some(cluster) = &world.cluster {
+        world.use_key_ring_of_cluster().await;
         cluster.command(&["user", "create", "alice", "--policy", policy]);
         let made = cluster.command(&["access-key", "create", "--user", "alice", "--json"]);
         let made: serde_json::Value = serde_json::from_str(&made).unwrap();
@@ -186,7 +187,7 @@ async fn a_session_ends_with_the_key_that_it_was_made_from() {
     for (life, command) in [(Life::Disable, "disable"), (Life::Enable, "enable")] {
         match &world.cluster {
             Some(cluster) => _ = cluster.command(&["access-key", command, member.0]),
-            None => _ = identities.change_key(by, member.0, life).await.unwrap(),
+            None => identities.change_key(by, member.0, life).await.unwrap(),
         }
         let reply = get().await;
         match life {

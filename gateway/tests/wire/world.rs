@@ -92,12 +92,7 @@ impl World {
         } else {
             (None, Node::start(Env::real(), options).await.unwrap())
         };
-        let mut ring = match cluster {
-            Some(_) => minikv::serve::cluster::ring::read(&node.kv())
-                .await
-                .unwrap(),
-            None => KeyRing::new("main", new_key()).unwrap(),
-        };
+        let mut ring = KeyRing::new("main", new_key()).unwrap();
         ring.add("payroll", new_key()).unwrap();
         let ctx = OpContext::new(Store::local(node.kv()), &root, ring).in_region(region);
         let keys = ctx.keys().clone();
@@ -110,6 +105,12 @@ impl World {
             dir,
             cluster,
         }
+    }
+
+    /// Replaces this test's key ring with the one that the nodes encrypt the secrets of access keys with.
+    pub async fn use_key_ring_of_cluster(&self) {
+        let ring = minikv::serve::cluster::ring::read(&self.node.kv()).await;
+        self.ops.replace_ring(ring.unwrap());
     }
 
     pub fn data_dir(&self) -> &std::path::Path {

@@ -808,7 +808,7 @@ fn a_segment_truncated_at_any_length_opens_and_reports_the_loss() {
     let whole = full_log(false);
     for stream in Stream::ALL {
         let spots = layout(&whole, stream);
-        let last = spots.last().unwrap();
+        let last = spots.iter().find(|spot| spot.last).unwrap();
         let bytes = whole.contents(&last.path).unwrap();
         let spots = spots.iter().filter(|spot| spot.path == last.path);
         for length in spots.flat_map(|spot| [spot.bytes.start, spot.bytes.end - 1]) {
