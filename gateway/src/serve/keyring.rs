@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use rustix::fs::FlockOperation;
 
-use super::whole_file;
+use super::{credentials, whole_file};
 use crate::config::text_file;
 use crate::object::encryption::keys::MasterKey;
 use crate::object::encryption::ring::{KeyRing, RingError};
@@ -36,6 +36,11 @@ const HEAD: &str = "\
 pub enum KeyringError {
     #[error("there is no key ring {0}; make one with: minikv key add NAME --keyring {0}")]
     Missing(PathBuf),
+    #[error(
+        "the key ring {0} is missing, and encrypted objects and the secrets of access keys cannot be read without it; restore it, or \
+         set `keyring` if it is stored elsewhere. To accept the loss, create a new one: minikv key add {FIRST_KEY} --keyring {0}"
+    )]
+    Lost(PathBuf),
     #[error("the key ring {path}: {cause}")]
     Bad {
         path: PathBuf,
@@ -91,8 +96,8 @@ pub fn read(path: &Path) -> Result<Option<KeyRing>, KeyringError> {
     Ok(Some(ring))
 }
 
-/// The ring that a server starts with. A file named by the setting must exist: a new ring could not decrypt what the old
-/// one encrypted.
+/// The ring that a server starts with. Only the first start creates one, and only in the data directory: a new ring could not decrypt
+/// what the old one encrypted.
 pub fn open(data_dir: &Path, named: Option<&Path>) -> Result<KeyRing, KeyringError> {
     let path = path(data_dir, named);
     match read(&path)? {
@@ -101,6 +106,8 @@ pub fn open(data_dir: &Path, named: Option<&Path>) -> Result<KeyRing, KeyringErr
             Ok(ring)
         }
         None if is_named(named) => Err(KeyringError::Missing(path)),
+        // The first start writes the credentials file after the ring.
+        None if credentials::path(data_dir).exists() => Err(KeyringError::Lost(path)),
         None => {
             let ring = change(&path, |ring| match ring {
                 // Another process has made it.
