@@ -16,9 +16,11 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::EngineError;
 use super::run_store::RunStore;
 use crate::env::clock::{self, Instant};
 use crate::env::task;
+use crate::jobs::{Job, JobError, Jobs};
 
 /// Time spent working counts towards the limit, up to this much.
 const MAX_CREDIT: Duration = Duration::from_millis(100);
@@ -109,12 +111,21 @@ impl Merger {
 
     /// Merges until it is closed. Blocks on a real disk: run it on an env thread.
     pub async fn run(self: Arc<Self>) {
+        self.run_as_job(Jobs::default()).await;
+    }
+
+    /// As `run`. Reports each store whose last merge failed to `jobs`.
+    pub(crate) async fn run_as_job(self: Arc<Self>, jobs: Jobs) {
+        let failures = Failures {
+            jobs,
+            by_store: Mutex::default(),
+        };
         let limit = RateLimit::new(self.bytes_per_second);
         let mut running = FuturesUnordered::new();
         while !self.closed.load(Ordering::Relaxed) {
             let asked = std::mem::take(&mut *self.queue.lock());
             let stores = asked.iter().filter_map(Weak::upgrade);
-            running.extend(stores.map(|store| self.merge(store, limit.share())));
+            running.extend(stores.map(|store| self.merge(store, limit.share(), &failures)));
             if running.is_empty() {
                 self.wake.notified().await;
             } else {
@@ -124,12 +135,38 @@ impl Merger {
         running.count().await;
     }
 
-    async fn merge(&self, store: Arc<RunStore>, limit: RateLimit) {
-        match store.merge_next(limit).await {
-            Ok(true) => self.ask(&store),
-            Ok(false) => {}
-            // The next checkpoint queues the store again. Until then reads look into more runs.
-            Err(error) => tracing::warn!(%error, "merge failed"),
+    /// After an error the next checkpoint queues the store again. Until then reads look into more runs.
+    async fn merge(&self, store: Arc<RunStore>, limit: RateLimit, failures: &Failures) {
+        let merged = store.merge_next(limit).await;
+        failures.report(&store, merged.as_ref().err());
+        if matches!(merged, Ok(true)) {
+            self.ask(&store);
+        }
+    }
+}
+
+/// One job for each store whose last merge failed, so that a success in another store does not end the report.
+struct Failures {
+    jobs: Jobs,
+    by_store: Mutex<Vec<(Weak<RunStore>, Job)>>,
+}
+
+impl Failures {
+    fn report(&self, store: &Arc<RunStore>, error: Option<&EngineError>) {
+        let mut by_store = self.by_store.lock();
+        by_store.retain(|(known, _)| known.strong_count() > 0);
+        let store_id = Arc::downgrade(store);
+        let at = by_store.iter().position(|(id, _)| id.ptr_eq(&store_id));
+        let job = at.map(|at| by_store.swap_remove(at).1);
+        match (job, error) {
+            (job, Some(error)) => {
+                let job =
+                    job.unwrap_or_else(|| self.jobs.register_for("merge", store.dir.display()));
+                job.failed(JobError::persistent(error));
+                by_store.push((store_id, job));
+            }
+            (Some(job), None) => job.succeeded(),
+            (None, None) => {}
         }
     }
 }
@@ -146,7 +183,7 @@ mod tests {
     use super::super::{Batch, Engine, View, digest};
     use super::*;
     use crate::env::disk::Disk;
-    use crate::env::sim::{self, SimDisk};
+    use crate::env::sim::{self, Fault, OpKind, SimDisk};
 
     /// The long merge of these tests takes 16 seconds at this rate.
     const RATE: u64 = 512 << 10;
@@ -222,6 +259,30 @@ mod tests {
             repaired.expect("it waits for the merge").unwrap();
             clock::sleep(Duration::from_secs(60)).await;
             assert_eq!(large.durable().runs, 1, "the merge began again");
+        });
+    }
+
+    #[test]
+    fn failed_merge_is_reported_until_its_own_store_merges() {
+        sim::run(1, async {
+            let (disk, merger, jobs) = (SimDisk::new(1), Merger::new(0), Jobs::default());
+            let failing = || {
+                jobs.statuses()
+                    .iter()
+                    .map(|job| job.failing.len())
+                    .sum::<usize>()
+            };
+            let large = large_store(&disk, &merger).await;
+            let small = open(&disk, "small", &merger).await;
+            disk.fail_next_on(OpKind::Write, "large", Fault::Eio);
+            task::spawn_thread("merge", merger.clone().run_as_job(jobs.clone()));
+            clock::sleep(Duration::from_secs(5)).await;
+            add_run(&small, 0..1, None).await;
+            clock::sleep(Duration::from_secs(5)).await;
+            assert_eq!(failing(), 1);
+            add_run(&large, 0..1, None).await;
+            clock::sleep(Duration::from_secs(5)).await;
+            assert_eq!(failing(), 0);
         });
     }
 

@@ -22,6 +22,7 @@ use super::laggards::Laggards;
 use super::registry::Registry;
 use crate::engine::budget::OverlayBudget;
 use crate::env::clock;
+use crate::jobs::{Job, JobError, Jobs};
 use crate::raft::RaftError;
 use crate::raft::handle::RaftHandle;
 use crate::replica::CheckpointLimits;
@@ -97,56 +98,54 @@ pub(crate) struct Checkpoints {
 
 impl Checkpoints {
     /// Runs until dropped.
-    pub(crate) async fn run(&self) {
-        futures::future::join(self.bound_log_and_memory(), self.bound_blob_scan()).await;
+    pub(crate) async fn run(&self, jobs: Jobs) {
+        let of_groups = self.bound_log_and_memory(jobs.register("checkpoint"));
+        let of_places = self.bound_blob_scan(jobs.register_for("checkpoint", "location index"));
+        futures::future::join(of_groups, of_places).await;
     }
 
     /// Large objects add few entries and rows, so they would reach none of the other limits.
-    async fn bound_blob_scan(&self) {
+    async fn bound_blob_scan(&self, job: Job) {
         let limit = self.limits.log_bytes.saturating_mul(BLOB_BYTES_FACTOR);
         loop {
             self.store.places.wait_for_blob_bytes(limit).await;
-            if let Err(error) = self.store.checkpoint_places().await {
-                tracing::warn!(%error, "no checkpoint of the places");
+            if job.report(self.make_for_places().await).is_none() {
                 clock::sleep(RETRY_DELAY).await;
             }
         }
     }
 
-    async fn bound_log_and_memory(&self) {
+    async fn bound_log_and_memory(&self, job: Job) {
         loop {
             let (grown, over) = (self.grown.notified(), self.budget.wait_until_over());
             futures::future::select(std::pin::pin!(grown), std::pin::pin!(over)).await;
-            self.round().await;
+            job.report(self.round().await);
         }
     }
 
-    async fn round(&self) {
+    /// Continues after an error, and returns the first one.
+    async fn round(&self) -> Result<(), JobError> {
+        let mut result = Ok(());
         let due = self.registry.all().filter(|group| self.is_due(group));
         for group in due {
-            self.make(&group).await;
+            result = result.and(self.make(&group).await);
         }
         if !self.budget.is_over() {
-            return;
+            return result;
         }
         let largest = self
             .registry
             .all()
             .max_by_key(|group| group.replica.engine.overlay_bytes());
         let places = self.store.overlay_bytes();
-        match largest {
-            Some(group) if group.replica.engine.overlay_bytes() > places => {
-                self.make(&group).await;
-            }
-            _ => {
-                if let Err(error) = self.store.checkpoint_places().await {
-                    tracing::warn!(%error, "no checkpoint of the places");
-                }
-            }
-        }
+        let made = match largest {
+            Some(group) if group.replica.engine.overlay_bytes() > places => self.make(&group).await,
+            _ => self.make_for_places().await,
+        };
         if self.budget.is_over() {
             clock::sleep(STILL_OVER_DELAY).await;
         }
+        result.and(made)
     }
 
     fn is_due(&self, group: &Group) -> bool {
@@ -157,10 +156,19 @@ impl Checkpoints {
                     > MAX_PINNED_FACTOR * self.limits.log_bytes)
     }
 
-    async fn make(&self, group: &Group) {
-        if let Err(error) = make(group).await {
-            tracing::warn!(group = %group.id, %error, "no checkpoint");
-        }
+    /// Every failure is logged, because an idle node may not try again for a long time.
+    async fn make(&self, group: &Group) -> Result<(), JobError> {
+        make(group).await.map_err(|error| {
+            tracing::warn!(group = %group.id, %error, "checkpoint failed");
+            JobError::transient(format!("{}: {error}", group.id))
+        })
+    }
+
+    async fn make_for_places(&self) -> Result<(), JobError> {
+        self.store.checkpoint_places().await.map_err(|error| {
+            tracing::warn!(%error, "checkpoint of the location index failed");
+            JobError::transient(error)
+        })
     }
 }
 

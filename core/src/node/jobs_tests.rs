@@ -10,7 +10,7 @@ use super::cluster_tests::Nodes;
 use super::tests::{make_bucket, put};
 use super::{Node, sim_tests};
 use crate::env::clock;
-use crate::env::sim::run;
+use crate::env::sim::{Fault, OpKind, run};
 use crate::ids::GroupId;
 use crate::state::free_list::MAX_RELEASED;
 use crate::state::read;
@@ -46,6 +46,33 @@ fn job_is_reported_during_a_long_outage_but_not_during_leader_changes() {
         nodes.net.clear_cuts();
         clock::sleep(Duration::from_secs(10)).await;
         assert_eq!(failing_jobs(nodes.node(3)).await, [""; 0]);
+    });
+}
+
+#[test]
+fn checkpoints_that_keep_failing_are_reported() {
+    run(1, async {
+        let mut options = sim_tests::options();
+        options.data_groups = 1;
+        options.limits.checkpoint_entries = 4;
+        let disk = sim_tests::disk(1);
+        let node = Node::start(disk.env(), options).await.unwrap();
+        let kv = node.kv();
+        let bucket = make_bucket(&kv, "b").await;
+        for _ in 0..1_000 {
+            disk.fail_next_on(OpKind::Write, "groups/g1", Fault::Eio);
+        }
+        let write_for = async |seconds| {
+            for _ in 0..seconds {
+                put(&kv, &bucket, "key", Bytes::from_static(b"x")).await;
+                clock::sleep(Duration::from_secs(1)).await;
+            }
+        };
+        write_for(60).await;
+        assert!(failing_jobs(&node).await.contains(&"checkpoint"));
+        disk.clear_faults();
+        write_for(10).await;
+        assert!(!failing_jobs(&node).await.contains(&"checkpoint"));
     });
 }
 

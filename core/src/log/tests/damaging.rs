@@ -804,7 +804,7 @@ fn entries_before_a_damaged_one_are_returned() {
 
 /// Includes the cuts that remove only padding, after which the last record still verifies.
 #[test]
-fn a_segment_truncated_at_any_length_opens_and_reports_the_loss() {
+fn a_segment_truncated_at_any_boundary_opens_and_reports_the_loss() {
     let whole = full_log(false);
     for stream in Stream::ALL {
         let spots = layout(&whole, stream);

@@ -37,9 +37,10 @@ pub(super) fn start(node: &Arc<Node>) {
     for group in node.router.groups.all() {
         node.host.start_tasks(&group);
     }
-    node.keep(task::spawn_thread("merger", node.merger.clone().run()));
-    let checkpoints = node.checkpoints.clone();
-    node.keep(task::spawn(async move { checkpoints.run().await }));
+    let (checkpoints, jobs) = (node.checkpoints.clone(), node.router.jobs.clone());
+    let merging = node.merger.clone().run_as_job(jobs.clone());
+    node.keep(task::spawn_thread("merger", merging));
+    node.keep(task::spawn(async move { checkpoints.run(jobs).await }));
     let job = node.router.jobs.register("scrub");
     node.keep(task::spawn(scrubber::run(Arc::downgrade(node), job)));
     let job = node.router.jobs.register("cluster-version");

@@ -195,7 +195,9 @@ impl Node {
     /// cluster version after that.
     pub async fn upgrade_cluster(&self) -> Result<ClusterVersion, ClusterError> {
         let version = upgrade::raise(&self.host, None).await?;
-        upgrade::upgrade_feeds(&self.host, self.router.data_groups()?).await;
+        if let Err(error) = upgrade::upgrade_feeds(&self.host, self.router.data_groups()?).await {
+            tracing::warn!(%error, "the leader of the group will retry within a minute");
+        }
         Ok(version)
     }
 

@@ -129,23 +129,31 @@ pub(crate) async fn run(host: Weak<GroupHost>, job: Job) {
         let _ = clock::timeout(CHECK_INTERVAL, cluster_cache.wants_more()).await;
         drop(cluster_cache);
         let Some(host) = host.upgrade() else { return };
-        job.report(look(&host).await.map_err(JobError::transient));
+        let looked = look(&host).await.map_err(JobError::transient);
         let led = host.router.groups.data().filter(|group| group.leads());
-        upgrade_feeds(&host, led.collect()).await;
+        let upgraded = upgrade_feeds(&host, led.collect()).await;
+        job.report(looked.and(upgraded));
     }
 }
 
 /// Switches existing change feeds to the format that the cluster version allows. The leader of a group retries what fails.
-pub(super) async fn upgrade_feeds(host: &GroupHost, groups: Vec<Arc<Group>>) {
+pub(super) async fn upgrade_feeds(
+    host: &GroupHost,
+    groups: Vec<Arc<Group>>,
+) -> Result<(), JobError> {
     if host.router.cluster_cache.version() < UNCOVERED {
-        return;
+        return Ok(());
     }
     let upgrades = groups.iter().map(|group| async move {
-        if let Err(error) = upgrade_feed(group).await {
-            tracing::warn!(group = %group.id, %error, "the change feed was not upgraded; retrying in a minute");
-        }
+        let upgraded = upgrade_feed(group).await;
+        upgraded.map_err(|error| {
+            JobError::transient(format!(
+                "cannot upgrade the change feed of {}: {error}",
+                group.id
+            ))
+        })
     });
-    join_all(upgrades).await;
+    join_all(upgrades).await.into_iter().collect()
 }
 
 /// Commits the version of a cluster that is about to be founded. No node can join meanwhile, so one entry is enough.
