@@ -165,6 +165,20 @@ fn signed(server: &Server, dir: &Path, method: &str, path: &str) -> (u16, String
     http(&server.http, method, path, &headers, b"")
 }
 
+/// `since` is null until the first batch of the audit trail has been written.
+fn wait_for_audit_records(server: &Server, dir: &Path) {
+    let denied = ["delete", "demo/a", "--access-key", "a", "--secret-key", "b"];
+    assert_eq!(run(dir, &denied).status.code(), Some(4));
+    for _ in 0..600 {
+        let (_, report) = signed(server, dir, "GET", "/admin/v1/audit/verify");
+        if !serde_json::from_str::<Value>(&report).unwrap()["since"].is_null() {
+            return;
+        }
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+    panic!("the audit trail is still empty");
+}
+
 fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String> {
     let asked = [
         ("GET", "/livez"),
@@ -191,7 +205,8 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("DELETE", "/kv/v1/demo/a"),
         ("GET", "/admin/v1/openapi.json"),
         ("GET", "/admin/v1/status"),
-        ("GET", "/admin/v1/audit"),
+        // Without a filter, the fields would depend on which records have been written by now.
+        ("GET", "/admin/v1/audit?key=no-such-key"),
         ("GET", "/admin/v1/audit/verify"),
         ("GET", "/admin/v1/buckets"),
         ("GET", "/admin/v1/buckets/demo/compression"),
@@ -272,6 +287,7 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         let known = asked.iter().any(|(_, path)| path.starts_with(&route));
         assert!(known, "add the new route {route} to this test");
     }
+    wait_for_audit_records(server, dir);
     let mut lines = Vec::new();
     for (method, path) in asked {
         let (status, body) = signed(server, dir, method, path);
