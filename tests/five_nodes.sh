@@ -5,5 +5,5 @@ set -euo pipefail
 MINIKV_BINARY=$(realpath "${1:?usage: tests/five_nodes.sh PATH-TO-MINIKV}")
 export MINIKV_BINARY MINIKV_TEST_FIVE_NODES=1
 cd "$(dirname "$0")/.."
-suites=(admin audit backup console export grpc identity import kv notify replication traces wire)
+suites=(admin audit backup console export grpc identity import kv notify replication tls traces upkeep wire)
 cargo test --workspace --locked --no-fail-fast "${suites[@]/#/--test=}"

@@ -638,3 +638,23 @@ async fn revocation_on_one_node_binds_the_next_request_on_another() {
     assert!(!may(2, &key));
     assert!(may(2, &new));
 }
+
+/// The keys are spread over the groups, so the groups must share the quota.
+#[test]
+fn bucket_quota_admits_exactly_its_bytes() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start(dir, &[]);
+    std::fs::write(dir.join("file"), [7; 1024]).unwrap();
+    ok(
+        dir,
+        &["quota", "set", "--bucket", "demo", "--bytes", "12KiB"],
+    );
+    for number in 0..12 {
+        ok(dir, &["put", &format!("demo/{number}"), "file"]);
+    }
+    let (_, error) = fails(dir, &["put", "demo/12", "file", "--json"]);
+    assert!(error.contains("QuotaExceeded"), "{error}");
+    ok(dir, &["delete", "demo/0"]);
+    ok(dir, &["put", "demo/12", "file"]);
+}

@@ -56,7 +56,7 @@ fn replaced_certificate_is_taken_without_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     write_pair(dir, "first.example");
-    let server = Server::start(dir, &["--tls-cert", "cert.pem", "--tls-key", "key.pem"]);
+    let server = Server::start_node(dir, &["--tls-cert", "cert.pem", "--tls-key", "key.pem"]);
     std::fs::write(dir.join("hello.txt"), "hello\n").unwrap();
     ok(dir, &["put", "hello", "hello.txt"]);
     write_pair(dir, "second.example");

@@ -72,13 +72,13 @@ fn verify_names_a_damaged_file_and_repair_restores_it_from_its_twin() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     std::fs::write(dir.join("file"), "some words").unwrap();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     for key in 0..20 {
         ok(dir, &["put", &format!("kv/{key}"), "file"]);
     }
     // The checkpoints that a graceful stop writes.
     assert_eq!(server.stop().0, Some(0));
-    let _server = Server::start(dir, &[]);
+    let _server = Server::start_node(dir, &[]);
     assert!(ok(dir, &["verify", "--deep"]).contains("no damage"));
 
     let groups = files(&dir.join("minikv-data/groups"));
@@ -107,6 +107,9 @@ fn verify_names_a_damaged_file_and_repair_restores_it_from_its_twin() {
 /// A store that is alone has one copy of each object. It names the one that is lost, and says what to do.
 #[test]
 fn verify_names_the_object_that_is_damaged() {
+    if process::five_nodes::skips("damages the only copy") {
+        return;
+    }
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let words = "the words that a bad sector takes away. ".repeat(10_000);
@@ -165,7 +168,10 @@ fn compact_gives_back_the_room_of_overwritten_objects() {
             Instant::now() < deadline,
             "only {freed} bytes were given back"
         );
-        freed += json(dir, &["compact"])["freed_bytes"].as_u64().unwrap();
+        let others = process::five_nodes::other_nodes(dir);
+        for node in others.iter().map(|(home, _)| &**home).chain([dir]) {
+            freed += json(node, &["compact"])["freed_bytes"].as_u64().unwrap();
+        }
         std::thread::sleep(Duration::from_millis(300));
     }
     ok(dir, &["get", "kv/same", "back"]);
@@ -238,7 +244,7 @@ async fn rebalance_gives_a_node_that_was_away_its_leaderships_back() {
 fn the_doctor_looks_at_a_server_and_leaves_nothing_there() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     let said = ok(dir, &["doctor"]);
     for name in ["room", "fsync", "files", "server", "clocks", "objects"] {
         assert!(said.contains(&format!("  {name}")), "{name}: {said}");

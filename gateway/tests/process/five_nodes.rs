@@ -66,26 +66,33 @@ pub(super) fn start_gateway(
 }
 
 /// Starts the fifth node with `args`, and first the other four if `dir` has no cluster yet.
-pub(super) fn start_fifth_node(dir: &Path, args: &[&str]) -> Result<Server, String> {
+pub(super) fn start_fifth_node(
+    dir: &Path,
+    args: &[&str],
+    variables: Variables<'_>,
+) -> Result<Server, String> {
     CLUSTERS.with_borrow_mut(|clusters| {
         if let Some((_, address)) = clusters.get(dir) {
-            return spawn_node(dir, args, &[], address);
+            return spawn_node(dir, args, variables, address);
         }
-        let cluster = Cluster::join(NODES - 1, &[]);
+        let cluster = Cluster::join(NODES - 1, variables);
         let (address, invitation) = (free_address(), cluster.invitation(&[]));
-        let node = spawn_node(dir, args, &[("MINIKV_JOIN", &invitation)], &address)?;
+        let variables = [variables, &[("MINIKV_JOIN", &invitation)]].concat();
+        let node = spawn_node(dir, args, &variables, &address)?;
         cluster.balance(Some(dir));
         clusters.insert(dir.to_owned(), (cluster, address));
         Ok(node)
     })
 }
 
-/// The HTTP ports of the nodes that were started for the server in `dir`.
-pub(super) fn http_addresses(dir: &Path) -> Vec<String> {
+/// The working directory and HTTP port of each node that was started for the server in `dir`.
+pub fn other_nodes(dir: &Path) -> Vec<(PathBuf, String)> {
     CLUSTERS.with_borrow(|clusters| {
         let cluster = clusters.get(dir).into_iter();
         let nodes = cluster.flat_map(|(cluster, _)| &cluster.nodes);
-        nodes.map(|(node, _)| node.http.clone()).collect()
+        nodes
+            .map(|(node, home)| (home.path().to_owned(), node.http.clone()))
+            .collect()
     })
 }
 

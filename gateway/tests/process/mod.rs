@@ -96,8 +96,8 @@ impl Server {
         variables: &[(&str, &str)],
     ) -> Result<Server, String> {
         // The CA of `--tls auto` is kept in a data directory, which a gateway lacks.
-        if five_nodes::is_enabled() && args.ends_with(&["--tls", "auto"]) {
-            return five_nodes::start_fifth_node(dir, args);
+        if five_nodes::is_enabled() && args.windows(2).any(|pair| pair == ["--tls", "auto"]) {
+            return five_nodes::start_fifth_node(dir, args, variables);
         }
         // A store that the test has restored or copied into `dir` is a single node.
         if five_nodes::is_enabled() && !dir.join("minikv-data/log").exists() {
@@ -111,7 +111,7 @@ impl Server {
         if !five_nodes::is_enabled() {
             return Server::start(dir, args);
         }
-        five_nodes::start_fifth_node(dir, args)
+        five_nodes::start_fifth_node(dir, args, &[])
             .unwrap_or_else(|words| panic!("the server did not start: {words}"))
     }
 
@@ -232,7 +232,12 @@ pub fn http_whole(
 
 /// The metrics of the server in `dir`, followed by those of the other nodes if it is in a cluster of five.
 pub fn all_metrics(dir: &Path, server: &Server) -> String {
-    let addresses = [vec![server.http.clone()], five_nodes::http_addresses(dir)].concat();
+    let mut addresses = vec![server.http.clone()];
+    addresses.extend(
+        five_nodes::other_nodes(dir)
+            .into_iter()
+            .map(|(_, http)| http),
+    );
     let metrics = addresses.iter().map(|address| {
         let (status, metrics) = http(address, "GET", "/metrics", &[], b"");
         assert_eq!(status, 200, "{metrics}");
