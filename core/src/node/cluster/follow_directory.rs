@@ -82,7 +82,14 @@ async fn follow(
     });
     transport.introduce_to(others.iter().copied());
     let is_turn = round % ROUNDS_PER_QUESTION == ROUNDS_PER_QUESTION - 1;
-    let next = (round / ROUNDS_PER_QUESTION) as usize % others.len().max(1);
+    // A node that does not know the groups yet cannot serve, so it does not wait for the same dead peer again.
+    let knows_groups = cluster_cache.with(|known| known.data_groups > 0);
+    let turn = if knows_groups {
+        round / ROUNDS_PER_QUESTION
+    } else {
+        round
+    };
+    let next = turn as usize % others.len().max(1);
     if (!is_current || is_turn)
         && let Some(node) = others.get(next)
     {
