@@ -4,8 +4,12 @@ use std::process::Command;
 
 /// The tests below pin their seeds, which were chosen with the fixed mix.
 fn simulate(arguments: &[&str]) -> String {
+    simulate_with("fixed", arguments)
+}
+
+fn simulate_with(mix: &str, arguments: &[&str]) -> String {
     let ran = Command::new(env!("CARGO_BIN_EXE_simulate"))
-        .args(["--mix", "fixed"])
+        .args(["--mix", mix])
         .args(arguments)
         .output();
     let ran = match ran {
@@ -200,5 +204,27 @@ fn watchers_see_every_change_under_faults() {
         "--jobs",
         "2",
     ]);
+    assert!(said.contains(" 0 failed"), "{said}");
+}
+
+/// In this seed a node that hosts no group restarts, and the first peers that it knows of are dead.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
+fn restarted_node_without_groups_serves_although_its_first_peers_are_dead() {
+    let said = simulate_with(
+        "swarm",
+        &["--from", "200499", "--seeds", "1", "--nodes", "3"],
+    );
+    assert!(said.contains(" 0 failed"), "{said}");
+}
+
+/// In this seed the location index names a payload in a lost segment that no row refers to and no other member has.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
+fn unreferenced_item_does_not_keep_a_lost_segment_reported() {
+    let said = simulate_with(
+        "swarm",
+        &["--from", "200581", "--seeds", "1", "--nodes", "3"],
+    );
     assert!(said.contains(" 0 failed"), "{said}");
 }

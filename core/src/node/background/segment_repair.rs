@@ -17,7 +17,7 @@ use crate::env::task;
 use crate::group::{MemberStatus, checkpoint};
 use crate::log::{Item, Place, SegmentFault, Stream};
 use crate::node::Node;
-use crate::store::log_failed;
+use crate::store::{UncheckedItems, log_failed};
 use crate::types::KvError;
 
 /// Between two rounds.
@@ -128,6 +128,9 @@ impl Node {
         pass.batch = left;
         let is_stalled = self.transport.is_none() || pass.progress_at.elapsed() > STALL_TIMEOUT;
         if pass.batch.is_empty() || is_stalled {
+            if self.transport.is_some() {
+                self.forget_if_unreferenced(&pass.batch);
+            }
             let given_up = pass.batch.drain(..).map(|(_, place)| segment_of(&place));
             pass.unrepaired.extend(given_up);
             self.list_next_batch(pass).await?;
@@ -138,6 +141,18 @@ impl Node {
             }
         }
         Ok(())
+    }
+
+    /// After a crash the index may still name an item that no row needs and no other member has. It would keep the loss reported.
+    fn forget_if_unreferenced(&self, items: &[(Item, Place)]) {
+        let mut unchecked = UncheckedItems::default();
+        for (item, _) in items {
+            match item {
+                Item::Frame { chunk, .. } => unchecked.stages.insert((chunk.vshard, chunk.stage)),
+                Item::Payload(payload) => unchecked.payloads.insert(*payload),
+            };
+        }
+        self.store.note_recovered(unchecked);
     }
 
     async fn list_next_batch(&self, pass: &mut Pass) -> Result<(), KvError> {
