@@ -40,7 +40,7 @@ pub enum Fault {
     Wipe,
     /// A disk is full for a while.
     Full,
-    /// Reads, writes and fsyncs of a disk fail now and then.
+    /// Reads, writes and fsyncs of a disk fail now and then. In a quarter of the seeds, writes and fsyncs fail during a restart instead.
     Eio,
     /// The fsyncs of a disk hang for a while.
     Hang,

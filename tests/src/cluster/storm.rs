@@ -267,6 +267,9 @@ impl Storm {
                 ));
                 self.nodes.fill(node, left, how_long);
             }
+            Fault::Eio if Rng::named(self.seed, "eio at start").percent(25) => {
+                self.restart_on_failing_disk();
+            }
             Fault::Eio => {
                 let node = self.victim();
                 let mut rate = || self.rng.below(20_000) as u32;
@@ -331,6 +334,23 @@ impl Storm {
         self.trace
             .say(format!("node {node}'s disk {what} for {how_long:?}"));
         self.nodes.fail_disk(node, faults, how_long);
+    }
+
+    /// Reads do not fail, for the reason given in `fail_disk`.
+    fn restart_on_failing_disk(&mut self) {
+        let node = self.victim();
+        if self.nodes.running(node).is_none() {
+            return;
+        }
+        let (rate, how_long) = (self.rng.below(50_000) as u32, self.some_seconds());
+        let faults =
+            [OpKind::Write, OpKind::Sync, OpKind::SyncDir].map(|kind| (kind, rate, DiskFault::Eio));
+        self.nodes.crash(node, None);
+        self.trace.say(format!(
+            "node {node}'s disk fails some writes for {how_long:?}"
+        ));
+        self.nodes.fail_disk(node, &faults, how_long);
+        self.nodes.start(node);
     }
 
     /// The one node whose disk may be damaged: see `disks`.
