@@ -45,6 +45,11 @@ impl IdentityView<'_> {
         read::identity(self.view)
     }
 
+    /// Whether the store had this cluster version, which must be 7 or later, when it was created.
+    pub fn was_created_with(&self, version: ClusterVersion) -> Result<bool, EngineError> {
+        Ok(VersionRow::read(self.view)?.was_created_with(version))
+    }
+
     /// A row.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         Ok(read::opaque(self.view, TABLE, key)?.map(|row| row.value))

@@ -31,6 +31,9 @@ pub use transact::MAX_INLINE_TOGETHER;
 
 pub use crate::directory::identity::IdentityView;
 pub use crate::engine::EngineError;
+pub use crate::state::cluster_version::{
+    BLOCKED_ENCRYPTION, ClusterVersion, ORIGINS, POLICY_DIALECTS, TENANT_DESTINATIONS,
+};
 pub use crate::types::*;
 
 use self::changed::LookOut;
@@ -46,6 +49,7 @@ use crate::txn::driver;
 pub struct Kv {
     inner: Arc<Inner>,
     recheck: Option<Recheck>,
+    origin: Bytes,
 }
 
 /// Whether a write may still happen to a bucket whose facts have changed.
@@ -64,6 +68,7 @@ impl Kv {
         Kv {
             inner: Arc::new(inner),
             recheck: None,
+            origin: Bytes::new(),
         }
     }
 
@@ -73,7 +78,33 @@ impl Kv {
         Kv {
             inner: self.inner.clone(),
             recheck: Some(recheck),
+            origin: self.origin.clone(),
         }
+    }
+
+    /// The same store, whose writes record `origin` in the change feed (`KeyChange::origin`) from cluster version 7 on.
+    pub fn with_origin(self, origin: Bytes) -> Kv {
+        Kv { origin, ..self }
+    }
+
+    fn origin(&self) -> Bytes {
+        // A write must not raise the version of a single node, and end its rollback window, for an optional field.
+        if !self.origin.is_empty() && self.cluster_version() >= ORIGINS {
+            self.origin.clone()
+        } else {
+            Bytes::new()
+        }
+    }
+
+    /// The cluster version as this node knows it. Sends no request.
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.router().cluster_cache.version()
+    }
+
+    /// Succeeds if the cluster has this version. A single node raises its version; in a cluster, `Refused(Unsupported)` names the
+    /// command that does.
+    pub async fn require_version(&self, needed: ClusterVersion) -> Result<(), KvError> {
+        self.router().require_version(needed).await
     }
 
     /// What `recheck` says of these facts; without one, yes.

@@ -71,7 +71,10 @@ impl<'a> Plan<'a> {
     }
 
     pub(super) fn target(&self) -> wire::Target {
-        self.route.target(&self.bucket, self.key)
+        wire::Target {
+            origin: self.kv.origin(),
+            ..self.route.target(&self.bucket, self.key)
+        }
     }
 
     /// Proposes the command that `make` builds from the target, until it has a final answer.

@@ -215,7 +215,8 @@ impl Planner<'_> {
             });
         }
         for write in &self.writes {
-            let (group, target) = self.target(write.bucket, &write.key)?;
+            let (group, mut target) = self.target(write.bucket, &write.key)?;
+            target.origin = self.kv.origin();
             let part = parts.entry(group).or_default();
             let kind = match &write.put {
                 None => wire::write::Kind::Delete(wire::WriteDelete {}),

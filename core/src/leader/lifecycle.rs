@@ -369,6 +369,7 @@ impl Walk<'_> {
             key: Bytes::copy_from_slice(key),
             epoch: self.bucket.epoch,
             vshard_epoch: owned.epoch,
+            origin: Bytes::new(),
         }
     }
 }

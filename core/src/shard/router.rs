@@ -74,6 +74,7 @@ impl Route {
             key: key.clone(),
             epoch: bucket.epoch,
             vshard_epoch: self.epoch,
+            origin: Bytes::new(),
         }
     }
 }

@@ -74,6 +74,8 @@ pub(super) struct Place {
     pub versioning: row::Versioning,
     /// Where versions may be locked.
     pub lock: Option<PlaceLock>,
+    /// Who requested the write, for the change feed.
+    pub origin: Bytes,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -268,6 +270,7 @@ impl<'a> Applying<'a> {
             lock: facts.lock.then_some(PlaceLock {
                 retention: facts.retention,
             }),
+            origin: target.origin.clone(),
         })
     }
 

@@ -130,10 +130,14 @@ impl Applying<'_> {
             true => ChangeKind::Marker,
             false => ChangeKind::Put,
         };
-        let change = row::Change {
+        let mut change = row::Change {
             before: seq_of(before),
             ..self.change(place, kind, written)
         };
+        // An origin proves that every member knows the field.
+        if !place.origin.is_empty() {
+            change.meta = written.meta.clone();
+        }
         self.changes.rows.push(change);
         Ok(())
     }
@@ -205,6 +209,7 @@ impl Applying<'_> {
             size: version.size,
             etag: version.etag.clone(),
             time_ms: self.now_ms,
+            origin: place.origin.clone(),
             ..row::Change::default()
         }
     }

@@ -11,6 +11,7 @@
 //!   version 4   `SetTags.replaces`
 //!   version 5   the feed of changes, times to live (`timer`), conditions on a revision (`Conditions.if_match_seq`)
 //!   version 6   changes record what the removal of a version uncovers (`KeepChanges.record_uncovered`)
+//!   version 7   changes record who requested them (`Target.origin`); gateway settings that an older build would ignore
 //! ```
 //! To add a kind or a field: raise `NEWEST`, name its version in `needed_by`, and ask `ClusterCache::may_write` before using it.
 //!
@@ -31,7 +32,7 @@ impl ClusterVersion {
     /// Of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest one that this build reads.
-    pub const NEWEST: ClusterVersion = ClusterVersion(6);
+    pub const NEWEST: ClusterVersion = ClusterVersion(7);
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -52,6 +53,14 @@ pub const REVISIONS: ClusterVersion = ClusterVersion(5);
 pub const TIMERS: ClusterVersion = ClusterVersion(5);
 /// `KeepChanges.record_uncovered` needs this version.
 pub const UNCOVERED: ClusterVersion = ClusterVersion(6);
+/// `Target.origin` needs this version.
+pub const ORIGINS: ClusterVersion = ClusterVersion(7);
+/// Policies in MinIO's dialect need this version.
+pub const POLICY_DIALECTS: ClusterVersion = ClusterVersion(7);
+/// Sites and notification targets that are restricted to tenants need this version.
+pub const TENANT_DESTINATIONS: ClusterVersion = ClusterVersion(7);
+/// A bucket that blocks encryption types needs this version.
+pub const BLOCKED_ENCRYPTION: ClusterVersion = ClusterVersion(7);
 
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {
@@ -61,19 +70,51 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         Body::PutOpaque(put) if put.table == u32::from(identity::TABLE) => identity::VERSION,
         Body::PutCredential(put) if put.identity.is_some() => identity::VERSION,
         Body::PutTenant(put) if put.delete.is_some() => identity::VERSION,
-        Body::SetTags(set) if set.replaces.is_some() => REPLACES_TAGS,
         Body::KeepChanges(keep) if keep.record_uncovered => UNCOVERED,
         Body::KeepChanges(_) => CHANGES,
-        Body::Renew(_) | Body::TimeOut(_) => TIMERS,
         // No build has ever proposed them. The first one that does needs a new version.
         Body::FreezeVshard(_) | Body::AdoptVshard(_) | Body::DropVshard(_) => {
             ClusterVersion(ClusterVersion::NEWEST.0 + 1)
         }
+        body if has_origin(body) => ORIGINS,
+        Body::SetTags(set) if set.replaces.is_some() => REPLACES_TAGS,
+        Body::Renew(_) | Body::TimeOut(_) => TIMERS,
         body if timer::sets_one(body) => TIMERS,
         _ if conditions(body).is_some_and(|conditions| conditions.if_match_seq.is_some()) => {
             REVISIONS
         }
         _ => ClusterVersion::FIRST,
+    }
+}
+
+fn has_origin(body: &Body) -> bool {
+    let is_set = |target: &Option<wire::Target>| {
+        target
+            .as_ref()
+            .is_some_and(|target| !target.origin.is_empty())
+    };
+    let in_part = |part: &Option<wire::TxnPart>| {
+        let mut writes = part.iter().flat_map(|part| &part.writes);
+        writes.any(|write| is_set(&write.target))
+    };
+    match body {
+        Body::Put(wire::Put { target, .. })
+        | Body::OpenStage(wire::OpenStage { target, .. })
+        | Body::ExtendStage(wire::ExtendStage { target, .. })
+        | Body::Delete(wire::Delete { target, .. })
+        | Body::DeleteVersion(wire::DeleteVersion { target, .. })
+        | Body::Copy(wire::Copy { target, .. })
+        | Body::SetTags(wire::SetTags { target, .. })
+        | Body::SetLock(wire::SetLock { target, .. })
+        | Body::CreateUpload(wire::CreateUpload { target, .. })
+        | Body::ClaimPart(wire::ClaimPart { target, .. })
+        | Body::CompleteUpload(wire::CompleteUpload { target, .. })
+        | Body::AbortUpload(wire::AbortUpload { target, .. })
+        | Body::Renew(wire::Renew { target, .. }) => is_set(target),
+        Body::Transact(wire::Transact { part, .. })
+        | Body::Prepare(wire::Prepare { part, .. })
+        | Body::Pending(wire::Pending { own: part, .. }) => in_part(part),
+        _ => false,
     }
 }
 
@@ -113,6 +154,11 @@ impl VersionRow {
 
     pub fn version(&self) -> ClusterVersion {
         ClusterVersion(self.row.version).max(ClusterVersion::FIRST)
+    }
+
+    /// Whether the store had this version, which must be 7 or later, when it was created.
+    pub fn was_created_with(&self, version: ClusterVersion) -> bool {
+        ClusterVersion(self.row.initial) >= version
     }
 
     /// What a node must read to join: the version, or the one that it is being raised to.

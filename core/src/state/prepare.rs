@@ -120,6 +120,7 @@ impl Applying<'_> {
             txn: Some(txn.to_row()),
             write,
             ttl_ms,
+            origin: place.origin.clone(),
         });
         self.put_current(place, &current)?;
         self.bucket_or_new(place.bucket)?.intents += 1;
@@ -174,19 +175,21 @@ impl Applying<'_> {
         self.charges.must_fit = true;
         for held in &prepared.keys {
             let bucket = BucketId(held.bucket);
-            let place = Place {
+            let mut place = Place {
                 vshard: VShard::of(bucket, &held.key),
                 bucket,
                 key: held.key.clone(),
                 // Not used: the version was made when the part was prepared.
                 versioning: row::Versioning::Off,
                 lock: None,
+                origin: Bytes::new(),
             };
             let mut current = self.current_row(&place)?;
             if intent_of(&place, &current)?.is_none_or(|txn| txn.id != id) {
                 return Err(damaged(&place.current(), "a prepared key without its intent").into());
             }
             let intent = current.intent.take().unwrap_or_default();
+            place.origin = intent.origin;
             match intent.write {
                 Some(row::intent::Write::Put(version)) => {
                     let ttl_ms = intent.ttl_ms;

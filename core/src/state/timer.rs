@@ -182,6 +182,7 @@ impl Applying<'_> {
             versioning,
             // Only new objects are locked.
             lock: None,
+            origin: Bytes::new(),
         })
     }
 }

@@ -63,6 +63,10 @@ pub struct KeyChange {
     pub etag: String,
     /// Milliseconds since 1970.
     pub time_ms: u64,
+    /// Who requested it (`Kv::with_origin`). Empty for an expiry, and before cluster version 7.
+    pub origin: Bytes,
+    /// `NewVersion::meta` of a put that has an origin. Otherwise empty.
+    pub meta: Bytes,
     /// Where it lies in the feed (`FeedToken::pass`).
     pub group: GroupId,
     pub position: FeedPosition,

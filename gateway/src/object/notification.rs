@@ -277,6 +277,8 @@ mod tests {
             before: None,
             after: Some(Revision(1)),
             uncovered_is_marker: None,
+            origin: Bytes::new(),
+            meta: Bytes::new(),
             version: VersionId(1),
             is_null: true,
             size: 5,

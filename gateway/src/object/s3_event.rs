@@ -200,6 +200,8 @@ mod tests {
             before: None,
             after: Some(Revision(0x2a_1000)),
             uncovered_is_marker: None,
+            origin: bytes::Bytes::new(),
+            meta: bytes::Bytes::new(),
             version: VersionId(1),
             is_null: true,
             size: 5,

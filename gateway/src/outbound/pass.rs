@@ -98,6 +98,8 @@ mod tests {
             before: None,
             after: None,
             uncovered_is_marker: None,
+            origin: Bytes::new(),
+            meta: Bytes::new(),
             version: VersionId(0),
             is_null: true,
             size: 0,

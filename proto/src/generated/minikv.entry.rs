@@ -224,6 +224,9 @@ pub struct Target {
     /// Epoch of the vshard in the map.
     #[prost(uint64, tag = "4")]
     pub vshard_epoch: u64,
+    /// Who requested the write, in the gateway's encoding. It is copied to the change feed. Needs cluster version 7.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub origin: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EtagList {

@@ -177,6 +177,9 @@ pub struct Intent {
     /// The time to live of `put`, in milliseconds. 0: none. Needs cluster version 5.
     #[prost(uint64, tag = "4")]
     pub ttl_ms: u64,
+    /// `Target.origin` of the write. Needs cluster version 7.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub origin: ::prost::bytes::Bytes,
     #[prost(oneof = "intent::Write", tags = "2, 3")]
     pub write: ::core::option::Option<intent::Write>,
 }
@@ -490,6 +493,12 @@ pub struct Change {
     /// What `after` is, if it differs from `before` after a removal. Only with `Feed.records_uncovered`.
     #[prost(enumeration = "Uncovered", tag = "13")]
     pub uncovered: i32,
+    /// `Target.origin` of the write. Empty if the write had none.
+    #[prost(bytes = "bytes", tag = "14")]
+    pub origin: ::prost::bytes::Bytes,
+    /// `Version.meta` of a PUT that has an origin. The version may be gone when the change is read.
+    #[prost(bytes = "bytes", tag = "15")]
+    pub meta: ::prost::bytes::Bytes,
 }
 /// Not a row, but part of the token that a reader keeps: the next change of a group that it has not seen.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -766,6 +775,9 @@ pub struct ClusterVersion {
     pub readable: u32,
     #[prost(uint64, tag = "4")]
     pub readable_since_ms: u64,
+    /// The version that the store was created with. 0: below 7.
+    #[prost(uint32, tag = "5")]
+    pub initial: u32,
 }
 /// Row `opaque` of table 2 under the key `replicas`: how many copies the cluster keeps of everything. No row: three.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

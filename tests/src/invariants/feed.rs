@@ -97,6 +97,8 @@ mod tests {
                 before: (number > 1).then(|| Revision((number - 1) << 12)),
                 after: Some(revision),
                 uncovered_is_marker: None,
+                origin: Bytes::new(),
+                meta: Bytes::new(),
                 version: revision.version_of(bucket, &key),
                 is_null: true,
                 size: 0,

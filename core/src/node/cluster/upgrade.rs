@@ -35,7 +35,7 @@ use crate::node::Node;
 use crate::node::boot::identity;
 use crate::replica::peers::PeerError;
 use crate::state::answer::{Answer, TryAgain};
-use crate::state::cluster_version::{ClusterVersion, KEY, TABLE, UNCOVERED, VersionRow};
+use crate::state::cluster_version::{ClusterVersion, KEY, ORIGINS, TABLE, UNCOVERED, VersionRow};
 use crate::state::entry::Body;
 use crate::types::KvError;
 
@@ -106,10 +106,10 @@ fn next_step(known: &VersionRow, newest: ClusterVersion, now_ms: u64) -> Step {
     }
     if row.readable != readable || (row.next != 0 && readable < row.next) {
         return Step::Note(row::ClusterVersion {
-            version: row.version,
             next: 0,
             readable,
             readable_since_ms: if readable == 0 { 0 } else { now_ms },
+            ..*row
         });
     }
     match readable > 0 && now_ms.saturating_sub(row.readable_since_ms) >= MAY_RETURN_MS {
@@ -192,6 +192,8 @@ pub(super) async fn set_initial_version(
     let known = host.router.directory()?.query(VersionRow::read).await?;
     let row = row::ClusterVersion {
         version: version.0,
+        // An older founder would drop the field when it rewrites the row.
+        initial: if version >= ORIGINS { version.0 } else { 0 },
         ..row::ClusterVersion::default()
     };
     if version > known.version() && !write(host, row, known.revision).await? {
@@ -268,6 +270,7 @@ pub(crate) async fn raise(
         }
         let raised = row::ClusterVersion {
             version: to.0,
+            initial: known.row.initial,
             ..row::ClusterVersion::default()
         };
         if write(host, raised, known.revision).await? {
@@ -485,6 +488,7 @@ mod tests {
                 next,
                 readable,
                 readable_since_ms,
+                initial: 0,
             },
             revision: 1,
         }

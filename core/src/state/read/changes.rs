@@ -165,6 +165,8 @@ fn change_of_row(
         size: change.size,
         etag: change.etag,
         time_ms: change.time_ms,
+        origin: change.origin,
+        meta: change.meta,
         group,
         position,
     })

@@ -280,6 +280,30 @@ fn a_transaction_is_told_when_it_becomes_visible() {
     }
 }
 
+#[test]
+fn origin_of_a_prepared_write_reaches_the_feed() {
+    let mut w = world(1000);
+    let b = w.bucket(1, Versioning::Off);
+    let session = w.open_session();
+    w.put(b, "old", "x");
+    let from = end(&w);
+    let mut writes = vec![write(&w, b, "a", "new", 0), erase(&w, b, "old")];
+    for (write, origin) in writes.iter_mut().zip(["writer", "deleter"]) {
+        write.target.as_mut().unwrap().origin = origin.into();
+        if let Some(wire::write::Kind::Put(put)) = &mut write.kind {
+            put.version.as_mut().unwrap().meta = "meta".into();
+        }
+    }
+    let t = txn(9);
+    w.command(session, 1, 1, prepare(&t, vec![], writes), b"new");
+    w.done(finish(&t, true));
+    w.put(b, "without-origin", "x");
+    let all = changes(&w, from);
+    let recorded: Vec<(&[u8], &[u8])> = all.iter().map(|c| (&*c.origin, &*c.meta)).collect();
+    let expected: [(&[u8], &[u8]); 3] = [(b"writer", b"meta"), (b"deleter", b""), (b"", b"")];
+    assert_eq!(recorded, expected);
+}
+
 /// A group keeps at least as many changes as its limit says, and not many more.
 #[test]
 fn the_oldest_changes_go_first() {

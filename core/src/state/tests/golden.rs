@@ -304,7 +304,7 @@ fn golden_rows_of_objects() {
             intent: Some(row::Intent {
                 txn: Some(txn().to_row()),
                 write: Some(row::intent::Write::Put(version(of_chunks()))),
-                ttl_ms: 0,
+                ..row::Intent::default()
             }),
             timer: None,
         },
@@ -318,7 +318,7 @@ fn golden_rows_of_objects() {
             intent: Some(row::Intent {
                 txn: Some(txn().to_row()),
                 write: Some(row::intent::Write::Remove(true)),
-                ttl_ms: 0,
+                ..row::Intent::default()
             }),
             timer: None,
         },
@@ -700,6 +700,7 @@ pub(super) fn target() -> Option<wire::Target> {
         key: Bytes::from_static(KEY),
         epoch: 3,
         vshard_epoch: 4,
+        origin: Bytes::new(),
     })
 }
 

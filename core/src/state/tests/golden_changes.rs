@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use minikv_proto::{entry as wire, row};
 
-use super::golden::{B, KEY, V, check, check_row};
-use crate::state::cluster_version::{UNCOVERED, needed_by};
+use super::golden::{B, KEY, V, check, check_row, target};
+use crate::state::cluster_version::{ORIGINS, UNCOVERED, needed_by};
 use crate::state::entry::{self, Body, Entry};
 use crate::state::keys;
 
@@ -83,4 +83,42 @@ fn golden_entry_that_records_uncovered_versions() {
     let bytes = entry::encode(entry.clone(), b"");
     assert_eq!(entry::decode(&bytes).unwrap().entry, entry);
     check("entries", "keep_changes_uncovered", &[("entry", &bytes)]);
+}
+
+#[test]
+fn golden_rows_and_entry_with_an_origin() {
+    let origin = Bytes::from_static(b"origin");
+    let change = row::Change {
+        bucket: B.0,
+        key: Bytes::from_static(KEY),
+        revision: 0x7001,
+        origin: origin.clone(),
+        meta: Bytes::from_static(b"meta"),
+        ..row::Change::default()
+    };
+    check_row("change_with_origin", keys::change(0x99, 3), &change);
+    let current = row::Current {
+        intent: Some(row::Intent {
+            write: Some(row::intent::Write::Remove(true)),
+            origin: origin.clone(),
+            ..row::Intent::default()
+        }),
+        ..row::Current::default()
+    };
+    check_row("current_intent_origin", keys::current(V, B, KEY), &current);
+
+    let body = Body::Delete(wire::Delete {
+        target: target().map(|target| wire::Target { origin, ..target }),
+        conditions: None,
+    });
+    assert_eq!(needed_by(&body), ORIGINS);
+    let entry = Entry {
+        now_ms: 1_700_000_000_123,
+        command: None,
+        payload_len: 0,
+        body: Some(body),
+    };
+    let bytes = entry::encode(entry.clone(), b"");
+    assert_eq!(entry::decode(&bytes).unwrap().entry, entry);
+    check("entries", "delete_with_origin", &[("entry", &bytes)]);
 }

@@ -30,6 +30,7 @@ fn golden_rows_of_timers() {
         txn: Some(txn().to_row()),
         write: Some(row::intent::Write::Put(version(None))),
         ttl_ms: TTL_MS,
+        ..row::Intent::default()
     };
     check_row(
         "current_timer",

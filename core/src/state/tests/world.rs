@@ -284,6 +284,7 @@ impl World {
             key: Bytes::copy_from_slice(key.as_bytes()),
             epoch: self.epoch(bucket),
             vshard_epoch: 1,
+            origin: Bytes::new(),
         })
     }
 
