@@ -327,6 +327,9 @@ impl Metrics {
     }
 
     pub fn notifications(&self, targets: &[Delivered]) {
+        // A target that is gone must not keep its last lag. The lock hides the gap from concurrent scrapes.
+        let _registry = self.registry.lock();
+        self.notifications.lag.clear();
         for told in targets {
             let target = Target {
                 target: told.target.clone(),
@@ -345,6 +348,9 @@ impl Metrics {
     }
 
     pub fn replication(&self, sites: &[Replicated]) {
+        // As in `notifications`.
+        let _registry = self.registry.lock();
+        self.replication.lag.clear();
         for told in sites {
             let site = Site {
                 site: told.site.clone(),
@@ -529,6 +535,18 @@ mod tests {
         metrics.text().unwrap()
     }
 
+    #[test]
+    fn lag_of_a_removed_target_or_site_is_no_longer_reported() {
+        let metrics = Metrics::default();
+        metrics.notifications(&[Delivered::default()]);
+        metrics.replication(&[Replicated::default()]);
+        let lags = || metrics.text().unwrap().matches("_lag_seconds{").count();
+        assert_eq!(lags(), 2);
+        metrics.notifications(&[]);
+        metrics.replication(&[]);
+        assert_eq!(lags(), 0);
+    }
+
     /// The rules of prometheus.io/docs/practices/naming.
     #[test]
     fn every_name_keeps_to_the_rules() {
@@ -593,6 +611,7 @@ mod tests {
             "minikv_raft_applied_index{group=\"1\"} 3",
             "minikv_log_batches_total{stream=\"meta\"} 3",
             "minikv_fsync_duration_seconds_bucket{le=\"0.00025\",stream=\"meta\"} 2",
+            "minikv_fsync_duration_seconds_bucket{le=\"+Inf\",stream=\"meta\"} 3",
             "minikv_fsync_duration_seconds_count{stream=\"meta\"} 3",
             "minikv_checkpoints_total 2",
             "minikv_job_errors_total{name=\"sweep\"} 7",

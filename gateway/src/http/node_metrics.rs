@@ -397,7 +397,7 @@ impl Encoder<'_, '_> {
         let mut family =
             self.named("minikv_fsync_duration_seconds", help, MetricType::Histogram)?;
         for (stream, metrics) in streams {
-            let bounds = FSYNC_BOUNDS.into_iter().chain([f64::MAX]);
+            let bounds = FSYNC_BOUNDS.into_iter().chain([f64::INFINITY]);
             let buckets: Vec<(f64, u64)> = bounds.zip(metrics.fsyncs).collect();
             let count = metrics.fsyncs.iter().sum();
             let label = OfStream { stream };
