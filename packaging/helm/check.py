@@ -1,5 +1,6 @@
-"""Checks rendered resources: each against its schema, and the settings of the server as TOML."""
+"""Checks rendered resources: each against its schema, the server's settings as TOML, and what the schemas cannot express."""
 
+import re
 import sys
 import tomllib
 from pathlib import Path
@@ -8,11 +9,15 @@ from typing import Any
 import kubernetes_validate  # type: ignore[import-untyped]
 import yaml
 
+Resource = dict[str, Any]
+
 # Of the Prometheus operator, not of Kubernetes.
 WITHOUT_SCHEMA = {"ServiceMonitor"}
+ALERTS = Path(__file__).resolve().parents[2] / "docker/observability/alerts.yml"
+YEAR_SECONDS = 365 * 86400
 
 
-def check(resource: dict[str, Any]) -> None:
+def check_schema(resource: Resource) -> None:
     if resource["kind"] not in WITHOUT_SCHEMA:
         kubernetes_validate.validate(resource, "1.35", strict=True)
     for name, text in resource.get("stringData", {}).items():
@@ -20,16 +25,56 @@ def check(resource: dict[str, Any]) -> None:
             tomllib.loads(text)
 
 
+def container(resources: list[Resource]) -> Resource:
+    (nodes,) = (resource for resource in resources if resource["kind"] == "StatefulSet")
+    found: Resource = nodes["spec"]["template"]["spec"]["containers"][0]
+    return found
+
+
+def startup_probe_outlasts_any_recovery(_: Resource, resources: list[Resource]) -> None:
+    probe = container(resources)["startupProbe"]
+    seconds = probe["periodSeconds"] * probe["failureThreshold"]
+    assert seconds > YEAR_SECONDS, f"the startup probe kills a node after {seconds} s of recovery"
+
+
+def job_label_matches_the_alerts(monitor: Resource, resources: list[Resource]) -> None:
+    selector = monitor["spec"]["selector"]["matchLabels"].items()
+    (service,) = (one["metadata"] for one in resources if one["kind"] == "Service" and selector <= one["metadata"]["labels"].items())
+    # The operator takes the value of the service's label that jobLabel names, or else the name of the service.
+    job = service["labels"].get(monitor["spec"].get("jobLabel"), service["name"])
+    selected = set(re.findall(r'job="([^"]*)"', ALERTS.read_text()))
+    assert selected == {job}, f"the alerts select job {selected}, but the chart gives {job}"
+
+
+def ingress_passes_large_uploads(ingress: Resource, resources: list[Resource]) -> None:
+    annotations = ingress["metadata"].get("annotations", {})
+    for name in ("nginx.ingress.kubernetes.io/proxy-body-size", "nginx.org/client-max-body-size"):
+        assert annotations.get(name) == "0", f"the ingress limits request bodies: {name} is not 0"
+    scheme = container(resources)["readinessProbe"]["httpGet"]["scheme"]
+    assert annotations.get("nginx.ingress.kubernetes.io/backend-protocol", "HTTP") == scheme, f"the ingress does not use {scheme} to reach the nodes"
+
+
+CHECKS = {
+    "StatefulSet": startup_probe_outlasts_any_recovery,
+    "ServiceMonitor": job_label_matches_the_alerts,
+    "Ingress": ingress_passes_large_uploads,
+}
+
+
 def main() -> None:
+    unchecked = set(CHECKS)
     for path in map(Path, sys.argv[1:]):
-        kinds = set()
-        for resource in yaml.safe_load_all(path.read_text()):
-            if resource is None:
-                continue
-            kinds.add(resource["kind"])
-            check(resource)
+        resources = [resource for resource in yaml.safe_load_all(path.read_text()) if resource is not None]
+        kinds = {resource["kind"] for resource in resources}
         if "StatefulSet" not in kinds:
             sys.exit(f"{path.name}: no StatefulSet")
+        unchecked -= kinds
+        for resource in resources:
+            check_schema(resource)
+            if resource["kind"] in CHECKS:
+                CHECKS[resource["kind"]](resource, resources)
+    if unchecked:
+        sys.exit(f"no rendered chart has: {', '.join(sorted(unchecked))}")
 
 
 main()

@@ -47,6 +47,7 @@ ingress:
   className: ""
   host: ""
   tlsSecret: ""
+  # Added to the chart's own annotations, which remove NGINX's limit on request bodies. Yours take precedence.
   annotations: {}
 
 # hard: two nodes of the store never run on one machine. soft: only if there is no other.

@@ -28,6 +28,17 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{ ternary "https" "http" (ne .Values.tls.existingSecret "") }}
 {{- end }}
 
+{{/* Both NGINX controllers limit request bodies to 1 MB by default. Other controllers ignore these annotations. */}}
+{{- define "minikv.ingressDefaults" -}}
+nginx.ingress.kubernetes.io/proxy-body-size: "0"
+nginx.ingress.kubernetes.io/proxy-request-buffering: "off"
+nginx.org/client-max-body-size: "0"
+{{- if .Values.tls.existingSecret }}
+nginx.ingress.kubernetes.io/backend-protocol: HTTPS
+nginx.org/ssl-services: {{ include "minikv.name" . }}
+{{- end }}
+{{- end }}
+
 {{- define "minikv.rootEnvironment" -}}
 - name: MINIKV_ROOT_ACCESS_KEY
   valueFrom:

@@ -4,9 +4,11 @@ kind: Ingress
 metadata:
   name: {{ include "minikv.name" . }}
   labels: {{- include "minikv.labels" . | nindent 4 }}
-  {{- with .Values.ingress.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
+  {{- $annotations := include "minikv.ingressDefaults" . | fromYaml }}
+  {{- range $name, $value := .Values.ingress.annotations }}
+  {{- $_ := set $annotations $name $value }}
   {{- end }}
+  annotations: {{- toYaml $annotations | nindent 4 }}
 spec:
   {{- with .Values.ingress.className }}
   ingressClassName: {{ . }}

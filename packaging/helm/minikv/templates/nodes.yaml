@@ -86,7 +86,8 @@ spec:
           startupProbe:
             httpGet: { path: /livez, port: http, scheme: {{ include "minikv.scheme" . | upper }} }
             periodSeconds: 2
-            failureThreshold: 150
+            # No limit: /livez does not respond until the log is replayed, and a restart would begin the replay again.
+            failureThreshold: 2147483647
           livenessProbe:
             httpGet: { path: /livez, port: http, scheme: {{ include "minikv.scheme" . | upper }} }
             timeoutSeconds: 5
