@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::exit::{Exit, Failure};
 use super::output::Output;
-use crate::config::{Environment, sources};
+use crate::config::{Environment, home, sources};
 use crate::object::encryption::ring::{KeyRing, NamedKey, RingError};
 use crate::serve::keyring::{self, FIRST_KEY, KeyringError, new_key};
 
@@ -65,7 +65,8 @@ impl Place {
             return Ok(named.clone());
         }
         if let Some(named) = environment.get("MINIKV_KEYRING") {
-            return Ok(named.into());
+            let expanded = home::expand("MINIKV_KEYRING", named.as_ref(), &environment);
+            return Ok(expanded?);
         }
         let data_dir = sources::data_dir(self.data_dir.as_deref(), &environment)?;
         Ok(keyring::path(&data_dir, None))

@@ -7,7 +7,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use super::error::ConfigError;
-use super::{minio, text_file};
+use super::{home, minio, text_file};
 use crate::object::text::Syntax;
 
 /// The environment variables of the process, or of a test.
@@ -58,7 +58,8 @@ impl Environment {
         let file_variable = format!("{name}_FILE");
         let file = self.get(&file_variable);
         let file = file.and_then(|value| minio::files::path_of(&file_variable, value));
-        match (self.get(name), file) {
+        let file = file.map(|path| home::expand(&file_variable, &path, self));
+        match (self.get(name), file.transpose()?) {
             (Some(_), Some(_)) => Err(ConfigError::BothForms {
                 variable: name.to_owned(),
             }),

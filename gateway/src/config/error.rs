@@ -173,6 +173,12 @@ pub enum ConfigError {
          and copy the buckets while MinIO runs: minikv import --from http://MINIO:9000", dir.display()
     )]
     MinioStore { dir: PathBuf },
+    #[error("{setting}: cannot expand {path}: {reason}; give an absolute path")]
+    HomeDirectory {
+        setting: String,
+        path: PathBuf,
+        reason: &'static str,
+    },
     #[error("{path}:{line} is no variable; write NAME=value")]
     NoAssignment { path: PathBuf, line: usize },
     #[error("`{key}` must be {}", in_words(range))]

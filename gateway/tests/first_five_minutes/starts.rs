@@ -214,3 +214,31 @@ fn output_that_cannot_be_written_stops_nothing() {
     let _ = server.wait();
     assert!(put.status.success(), "{ended:?}: {put:?}");
 }
+
+#[test]
+fn tilde_means_the_home_directory_unless_a_store_exists_at_the_literal_path() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    let home = dir.join("home");
+    let variables = [("HOME", home.to_str().unwrap())];
+    let start = || Server::start_with(dir, &["--data-dir=~/store"], &variables).unwrap();
+    let client = |args: &[&str]| {
+        let mut command = minikv(dir, args);
+        let output = command.arg("--data-dir=~/store").envs(variables).output();
+        let output = output.unwrap();
+        assert!(output.status.success(), "{args:?}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let server = start();
+    client(&["put", "kept"]);
+    client(&["key", "list", "--keyring=~/store/keyring.toml"]);
+    assert_eq!(server.stop().0, Some(0));
+    assert!(!dir.join("~").exists());
+
+    std::fs::rename(&home, dir.join("~")).unwrap();
+    let _server = start();
+    assert!(client(&["ls"]).contains("kept"));
+    assert!(!home.exists());
+    let log = std::fs::read_to_string(dir.join("server.log")).unwrap();
+    assert!(log.contains("using ./~/store in the working"), "{log}");
+}

@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use super::assignment::{self, Line};
 use super::options::Options;
 use super::table::unquoted;
 use crate::config::environment::Environment;
 use crate::config::error::ConfigError;
-use crate::config::text_file;
+use crate::config::{home, text_file};
 use crate::object::text::Syntax;
 
 /// Where containers find the secrets that MinIO's variables name without a path.
@@ -21,6 +22,9 @@ const OF_THE_IMAGE: [(&str, &str); 6] = [
     ("MINIO_KMS_SECRET_KEY_FILE", "kms_master_key"),
     ("MINIO_CONFIG_ENV_FILE", "config.env"),
 ];
+
+/// Suffixes of the variables that hold credentials.
+const CREDENTIALS: [&str; 3] = ["_USER", "_PASSWORD", "_KEY"];
 
 /// The path that the value of a `_FILE` variable stands for. `None`: the variable names nothing.
 pub fn path_of(variable: &str, value: &str) -> Option<PathBuf> {
@@ -42,11 +46,20 @@ fn path_in(secrets: &Path, variable: &str, value: &str) -> Option<PathBuf> {
 /// The environment with the variables of the file that `MINIO_CONFIG_ENV_FILE` names. As in MinIO, they replace those of
 /// the process.
 pub fn with_variables(environment: &Environment) -> Result<Environment, ConfigError> {
+    read_variables(environment, &mut Vec::new())
+}
+
+/// As `with_variables`, with warnings about values that MinIO would read differently.
+pub(in crate::config) fn read_variables(
+    environment: &Environment,
+    warnings: &mut Vec<String>,
+) -> Result<Environment, ConfigError> {
     let variable = "MINIO_CONFIG_ENV_FILE";
     let named = environment.get(variable);
     let Some(path) = named.and_then(|value| path_of(variable, unquoted(value))) else {
         return Ok(environment.clone());
     };
+    let path = home::expand(variable, &path, environment)?;
     let text = text_file::read(&path, Syntax::Plain).map_err(|cause| ConfigError::ValueFile {
         variable: variable.to_owned(),
         path: path.clone(),
@@ -54,24 +67,35 @@ pub fn with_variables(environment: &Environment) -> Result<Environment, ConfigEr
     })?;
     let mut all = environment.clone();
     for (at, line) in (1..).zip(text.lines()) {
-        match assignment(line) {
-            Ok(None) => {}
-            Ok(Some((name, value))) => all.set(name, value),
-            Err(()) => return Err(ConfigError::NoAssignment { path, line: at }),
+        let (name, value, with_comment) = match assignment::parse(line) {
+            Line::Blank => continue,
+            Line::Invalid => return Err(ConfigError::NoAssignment { path, line: at }),
+            Line::Assignment {
+                name,
+                value,
+                with_comment,
+            } => (name, value, with_comment),
+        };
+        all.set(name, value);
+        let Some(with_comment) = with_comment else {
+            continue;
+        };
+        let location = format!("{}:{at}", path.display());
+        if name == "MINIKV_DATA_DIR" && Path::new(with_comment).join("identity").exists() {
+            // Dropping the comment would replace this store with an empty one.
+            all.set(name, with_comment);
+            warnings.push(format!(
+                "{location}: the comment after {name} is kept as part of the path, because a store exists there; rename that \
+                 directory, or put the whole value in quotes"
+            ));
+        } else if CREDENTIALS.iter().any(|suffix| name.ends_with(suffix)) {
+            warnings.push(format!(
+                "{location}: the comment after {name} is not part of its value, although MinIO would include it; if clients \
+                 use the value with the comment, put all of it in single quotes, otherwise move the comment to its own line"
+            ));
         }
     }
     Ok(all)
-}
-
-/// `NAME=value`, with `export` before it or quotes around the value.
-fn assignment(line: &str) -> Result<Option<(&str, &str)>, ()> {
-    let line = line.trim();
-    if line.is_empty() || line.starts_with('#') {
-        return Ok(None);
-    }
-    let line = line.strip_prefix("export ").unwrap_or(line);
-    let (name, value) = line.split_once('=').ok_or(())?;
-    Ok(Some((name.trim(), unquoted(value))))
 }
 
 /// The directory for certificates, and the variable that names it.
@@ -124,14 +148,5 @@ mod tests {
         assert_eq!(path(variable, "secret_key"), None);
         assert_eq!(path(variable, "mine"), Some("mine".into()));
         assert_eq!(path("MINIKV_LOG_FILE", "db"), Some("db".into()));
-    }
-
-    #[test]
-    fn a_file_of_variables_is_read_as_minio_reads_it() {
-        assert_eq!(assignment("  # a=b"), Ok(None));
-        assert_eq!(assignment("export A=\"b c\""), Ok(Some(("A", "b c"))));
-        assert_eq!(assignment("A='b=c'"), Ok(Some(("A", "b=c"))));
-        assert_eq!(assignment("A="), Ok(Some(("A", ""))));
-        assert_eq!(assignment("MINIO_VOLUMES /data"), Err(()));
     }
 }

@@ -9,8 +9,9 @@
 //! * our own setting for the same thing beats MinIO's, refusals included.
 //!
 //! Elsewhere: what each variable means (`table`), directories (`drives`), MINIO_OPTS (`options`), variables and secrets in
-//! files (`files`).
+//! files (`files`), the syntax of an environment file (`assignment`).
 
+mod assignment;
 pub mod drives;
 pub mod files;
 pub mod options;
@@ -23,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::environment::{Environment, Origin};
 use super::error::ConfigError;
+use super::home;
 use super::kubernetes::is_injected;
 use super::nearest::nearest;
 use options::Options;
@@ -64,6 +66,7 @@ pub fn read(environment: &Environment, ours: &Ours) -> Result<Found, ConfigError
         |given: &BTreeSet<&'static str>| given.contains("tls") || given.contains("tls-cert");
     let certificates = files::certificates(environment, &options);
     if let Some((variable, dir)) = certificates.filter(|_| !has_tls(&ours.stronger)) {
+        let dir = home::expand(variable, &dir, environment)?;
         match files::pair_in(&dir) {
             Some([cert, key]) => {
                 found.push("tls-cert", cert, variable);

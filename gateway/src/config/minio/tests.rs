@@ -233,6 +233,35 @@ fn a_file_of_variables_counts() {
     assert!(refusal(&environment).contains(":2 is no variable"));
 }
 
+#[test]
+fn comment_after_a_password_is_dropped_with_a_warning_that_hides_the_password() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = "MINIO_ROOT_USER=operator\nMINIO_ROOT_PASSWORD=\"s3cret#word\" # rotate yearly\nMINIO_VOLUMES=/mnt/data # SSD\n";
+    std::fs::write(file.path(), text).unwrap();
+    let loaded = with(&[("MINIO_CONFIG_ENV_FILE", file.path().to_str().unwrap())]).unwrap();
+    let secret = loaded.config.root_secret_key.unwrap();
+    assert_eq!(secret.expose(), "s3cret#word");
+    assert_eq!(loaded.config.data_dir, PathBuf::from("/mnt/data"));
+    let [warning] = &loaded.warnings[..] else {
+        panic!("{:?}", loaded.warnings);
+    };
+    assert!(warning.contains(":2: the comment after MINIO_ROOT_PASSWORD"));
+    assert!(!warning.contains("s3cret") && !warning.contains("yearly"));
+}
+
+#[test]
+fn store_whose_path_includes_the_comment_stays_in_use() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, store) = (dir.path().join("env"), dir.path().join("data # SSD"));
+    std::fs::write(&file, format!("MINIKV_DATA_DIR={}", store.display())).unwrap();
+    let environment = [("MINIO_CONFIG_ENV_FILE", file.to_str().unwrap())];
+    let data_dir = || with(&environment).unwrap().config.data_dir;
+    assert_eq!(data_dir(), dir.path().join("data"));
+    std::fs::create_dir(&store).unwrap();
+    std::fs::write(store.join("identity"), "").unwrap();
+    assert_eq!(data_dir(), store);
+}
+
 /// `minio server DIR`; what would lie elsewhere in MinIO is refused.
 #[test]
 fn a_directory_on_the_command_line_is_the_data_directory() {
