@@ -17,6 +17,7 @@ use indicatif::ProgressBar;
 use minikv_core::env::random;
 
 use super::client::{Call, Client};
+use super::default_bucket;
 use super::exit::{Exit, Failure};
 use super::output::Output;
 use super::target::{Prefer, Target, TargetArgs, object_name};
@@ -29,7 +30,7 @@ Examples:
   minikv get photos/2026/a.jpg a.jpg       to a file, which is replaced only by a complete download
   minikv get kv/log - --range 0-99         the first 100 bytes")]
 pub struct GetArgs {
-    /// BUCKET/KEY, or a bare KEY in bucket kv
+    /// BUCKET/KEY, or a bare KEY in your default bucket (usually kv)
     object: String,
     /// File to write; standard output if it is `-` or left out
     file: Option<PathBuf>,
@@ -41,7 +42,7 @@ pub struct GetArgs {
 }
 
 pub async fn run(args: GetArgs, output: Output) -> Result<(), Failure> {
-    let (bucket, key) = object_name(&args.object)?;
+    object_name(&args.object)?;
     let file = args.file.as_deref().filter(|path| *path != Path::new("-"));
     if output.json && file.is_none() {
         return Err(
@@ -54,14 +55,19 @@ pub async fn run(args: GetArgs, output: Output) -> Result<(), Failure> {
         &Environment::of_process(),
         Prefer::Environment,
     )?)?;
+    let name = default_bucket::prefix(&client, &args.object).await?;
+    let (bucket, key) = (&name.bucket, &name.key);
     let mut call = Call::new(Method::GET)
-        .bucket(&bucket)
-        .key(&key)
+        .bucket(bucket)
+        .key(key)
         .header("x-amz-checksum-mode", "ENABLED");
     if let Some(range) = &args.range {
         call = call.header("range", format!("bytes={range}"));
     }
-    let (parts, body) = client.open(call).await?.into_parts();
+    let response = client.open(call).await;
+    let (parts, body) = response
+        .map_err(|failure| name.explain(failure))?
+        .into_parts();
     let Some(path) = file else {
         copy(
             &client,

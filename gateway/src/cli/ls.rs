@@ -1,9 +1,10 @@
-//! `minikv ls`: lists the objects of a bucket. As with `put` and `get`, a name without a slash belongs to bucket `kv`.
+//! `minikv ls`: lists the objects of a bucket. As with `put` and `get`, a name without a slash belongs to the default bucket.
 
 use clap::Args;
 use http::Method;
 
 use super::client::{Call, Client};
+use super::default_bucket::{self, Resolved};
 use super::exit::Failure;
 use super::output::{Output, print, visible};
 use super::target::{Prefer, Target, TargetArgs};
@@ -18,7 +19,7 @@ Examples:
   minikv ls photos/2026/         the next level under a prefix
   minikv ls -r photos/ --json    every object, one JSON object per line")]
 pub struct LsArgs {
-    /// BUCKET/ or BUCKET/PREFIX; without a slash, a prefix in bucket kv
+    /// BUCKET/ or BUCKET/PREFIX; without a slash, a prefix in your default bucket (usually kv)
     path: Option<String>,
     /// List all levels, not only the next one
     #[arg(short, long)]
@@ -34,12 +35,12 @@ pub async fn run(args: LsArgs, output: Output) -> Result<(), Failure> {
         Prefer::Environment,
     )?)?;
     let path = args.path.as_deref().unwrap_or_default();
-    let path = path.strip_prefix("s3://").unwrap_or(path);
-    let (bucket, prefix) = path.split_once('/').unwrap_or(("kv", path));
-    let lines = objects(&client, bucket, prefix, args.recursive, output).await?;
-    if lines == 0 && !path.is_empty() && !path.contains('/') {
+    let name = default_bucket::prefix(&client, path).await?;
+    let lines = objects(&client, &name, args.recursive, output).await?;
+    if lines == 0 && name.is_bare && !name.key.is_empty() {
+        let (bucket, path) = (&name.bucket, &name.key);
         eprintln!(
-            "nothing in bucket kv begins with `{path}`; to list a bucket, write `minikv ls {path}/`"
+            "nothing in bucket {bucket} begins with `{path}`; to list a bucket, write `minikv ls {path}/`"
         );
     }
     Ok(())
@@ -47,8 +48,7 @@ pub async fn run(args: LsArgs, output: Output) -> Result<(), Failure> {
 
 async fn objects(
     client: &Client,
-    bucket: &str,
-    prefix: &str,
+    name: &Resolved,
     recursive: bool,
     output: Output,
 ) -> Result<u64, Failure> {
@@ -56,10 +56,10 @@ async fn objects(
     let mut count = 0;
     loop {
         let mut call = Call::new(Method::GET)
-            .bucket(bucket)
+            .bucket(&name.bucket)
             .query("list-type", "2")
             .query("encoding-type", "url")
-            .query("prefix", prefix);
+            .query("prefix", &name.key);
         if !recursive {
             call = call.query("delimiter", "/");
         }
@@ -67,10 +67,7 @@ async fn objects(
             call = call.query("continuation-token", &token);
         }
         let page = match client.send_xml(call).await {
-            // The first put makes bucket kv. Before that it counts as empty.
-            Err(failure) if bucket == "kv" && failure.code.as_deref() == Some("NoSuchBucket") => {
-                return Ok(0);
-            }
+            Err(failure) if name.is_not_created_yet(&failure) => return Ok(0),
             page => page?,
         };
         let mut lines = String::new();

@@ -21,6 +21,7 @@ mod cluster_status;
 mod completion;
 mod config;
 mod credentials;
+mod default_bucket;
 mod delete;
 mod dev_cluster;
 mod doctor;
@@ -36,6 +37,7 @@ mod key;
 mod ls;
 mod man;
 mod notify_target;
+mod path_flags;
 mod policy;
 mod profile;
 mod put;
@@ -60,7 +62,7 @@ mod watch;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use exit::{Exit, Failure};
 use output::Output;
@@ -178,7 +180,9 @@ enum Command {
 }
 
 pub fn main() -> ExitCode {
-    let cli = match Cli::try_parse_from(as_for_minikv(std::env::args_os().collect())) {
+    let words = as_for_minikv(std::env::args_os().collect());
+    let matches = path_flags::expanding_home(command()).try_get_matches_from(words);
+    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(words) => {
             let code = if words.use_stderr() {

@@ -24,6 +24,7 @@ use indicatif::ProgressBar;
 
 use super::client::body::{Content, Progress};
 use super::client::{Call, Client};
+use super::default_bucket;
 use super::exit::{Exit, Failure};
 use super::output::Output;
 use super::target::{Prefer, Target, TargetArgs, object_name};
@@ -43,11 +44,11 @@ const CONTENT_TYPE: &str = "application/octet-stream";
 #[command(after_help = "\
 Examples:
   minikv put photos/2026/a.jpg ./a.jpg
-  echo hi | minikv put hello                 into bucket kv, which is created if necessary
+  echo hi | minikv put hello                 into your default bucket (usually kv), which is created if necessary
   minikv put --no-overwrite kv/lock - <me    exit code 5 when the key exists
   minikv put --ttl 30s sessions/ann ./ann    deleted after 30 seconds, unless it is written again")]
 pub struct PutArgs {
-    /// BUCKET/KEY, or a bare KEY in bucket kv
+    /// BUCKET/KEY, or a bare KEY in your default bucket (usually kv)
     object: String,
     /// File to store; standard input if it is `-` or left out
     file: Option<PathBuf>,
@@ -84,7 +85,7 @@ struct Put<'a> {
 }
 
 pub async fn run(args: PutArgs, output: Output) -> Result<(), Failure> {
-    let (bucket, key) = object_name(&args.object)?;
+    object_name(&args.object)?;
     let target = Target::find(
         &args.target,
         &Environment::of_process(),
@@ -95,6 +96,8 @@ pub async fn run(args: PutArgs, output: Output) -> Result<(), Failure> {
         None => None,
     };
     let client = Client::new(target)?;
+    let writer = lasting.as_ref().map_or(&client, |(client, _)| client);
+    let (bucket, key) = default_bucket::for_write(writer, &args.object).await?;
     let bar = output.progress_bar(0);
     let put = Put {
         client: &client,
@@ -152,7 +155,7 @@ pub async fn run(args: PutArgs, output: Output) -> Result<(), Failure> {
         let name = name.map_or("KEY".into(), |name| name.to_string_lossy());
         let file = file.map_or("-".into(), |path| path.to_string_lossy());
         output.hint(
-            &format!("{key} is a bucket, too; a key without a bucket lies in bucket kv"),
+            &format!("{key} is a bucket, too; a key without a bucket lies in bucket {bucket}"),
             &format!("minikv put {key}/{name} {file}"),
         );
     }
@@ -351,11 +354,11 @@ impl Put<'_> {
         Arc::new(move |bytes| bar.inc(bytes))
     }
 
-    /// When bucket `kv` is missing, makes it. When another bucket is missing, says how to make it.
+    /// Creates a missing bucket `kv` if it is the caller's default bucket. For any other missing bucket, says how to create it.
     async fn with_bucket(&self, call: Call) -> Result<(http::HeaderMap, Bytes), Failure> {
         match self.client.send(call.clone()).await {
             Err(failure) if failure.code.as_deref() == Some("NoSuchBucket") => {
-                if self.bucket != "kv" {
+                if self.bucket != "kv" || default_bucket::name(self.client).await? != "kv" {
                     return Err(failure.fix(format!("minikv bucket create {}", self.bucket)));
                 }
                 match self.client.send(Call::new(Method::PUT).bucket("kv")).await {

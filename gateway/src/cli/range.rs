@@ -4,6 +4,7 @@ use clap::Args;
 use http::Method;
 
 use super::client::{Call, Client};
+use super::default_bucket;
 use super::exit::Failure;
 use super::output::{Output, print, visible};
 use super::target::{Prefer, Target, TargetArgs};
@@ -22,7 +23,7 @@ Examples:
 
 The revision is what If-Match takes in the key-value API (docs/kv.md).")]
 pub struct RangeArgs {
-    /// BUCKET/ or BUCKET/PREFIX; without a slash, a prefix in bucket kv
+    /// BUCKET/ or BUCKET/PREFIX; without a slash, a prefix in your default bucket (usually kv)
     prefix: Option<String>,
     /// Begin with this key, or with the first one after it
     #[arg(long, value_name = "KEY")]
@@ -48,8 +49,8 @@ pub async fn run(args: RangeArgs, output: Output) -> Result<(), Failure> {
     )?;
     let client = Client::admin(target)?;
     let name = args.prefix.as_deref().unwrap_or_default();
-    let name = name.strip_prefix("s3://").unwrap_or(name);
-    let (bucket, prefix) = name.split_once('/').unwrap_or(("kv", name));
+    let resolved = default_bucket::prefix(&client, name).await?;
+    let (bucket, prefix) = (&resolved.bucket, &resolved.key);
     let mut left = args.limit.unwrap_or(u64::MAX);
     let mut next: Option<String> = None;
     while left > 0 {
@@ -70,10 +71,7 @@ pub async fn run(args: RangeArgs, output: Output) -> Result<(), Failure> {
             call = call.query("values", "1");
         }
         let page: Items = match client.send_json(call).await {
-            // The first key makes bucket kv. Before that it counts as empty.
-            Err(failure) if bucket == "kv" && failure.code.as_deref() == Some("NoSuchBucket") => {
-                return Ok(());
-            }
+            Err(failure) if resolved.is_not_created_yet(&failure) => return Ok(()),
             page => page?,
         };
         left -= page.items.len() as u64;

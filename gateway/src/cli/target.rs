@@ -290,7 +290,7 @@ fn find_keys(
     Ok(filed)
 }
 
-/// Reads `BUCKET/KEY`, or a bare `KEY` in bucket `kv`, with or without `s3://`.
+/// Validates and splits `BUCKET/KEY`, with or without `s3://`. A bare `KEY` gets `kv`, until `default_bucket` resolves it.
 pub fn object_name(text: &str) -> Result<(String, String), Failure> {
     let plain = text.strip_prefix("s3://").unwrap_or(text);
     let (bucket, key) = match plain.split_once('/') {

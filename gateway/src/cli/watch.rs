@@ -11,6 +11,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
 use super::client::{Call, Client};
+use super::default_bucket;
 use super::exit::{Exit, Failure};
 use super::output::{Output, print, visible};
 use super::target::{Prefer, Target, TargetArgs};
@@ -18,7 +19,6 @@ use crate::config::Environment;
 use crate::http::kv::watch::Line;
 use crate::http::kv::{Item, Items};
 use crate::kv::NOW;
-use crate::object::name::KV_BUCKET;
 
 const PAGE: &str = "1000";
 /// Before it connects anew, or looks again for a bucket that is not there yet.
@@ -37,7 +37,7 @@ Examples:
 
 It goes on until Ctrl-C, also when the server is started again. Lines of the type `token` say that all before them was told.")]
 pub struct WatchArgs {
-    /// BUCKET/ or BUCKET/PREFIX; without a slash, a prefix in bucket kv
+    /// BUCKET/ or BUCKET/PREFIX; without a slash, a prefix in your default bucket (usually kv)
     prefix: Option<String>,
     /// Leave out the keys that are there already
     #[arg(long)]
@@ -68,12 +68,12 @@ pub async fn run(args: WatchArgs, output: Output) -> Result<(), Failure> {
         Prefer::Environment,
     )?;
     let name = args.prefix.as_deref().unwrap_or_default();
-    let name = name.strip_prefix("s3://").unwrap_or(name);
-    let (bucket, prefix) = name.split_once('/').unwrap_or((KV_BUCKET, name));
+    let client = Client::admin(target)?;
+    let name = default_bucket::prefix(&client, name).await?;
     let watched = Watched {
-        client: Client::admin(target)?,
-        bucket,
-        prefix,
+        client,
+        bucket: &name.bucket,
+        prefix: &name.key,
         output,
     };
     let mut progress = Progress {
@@ -86,10 +86,8 @@ pub async fn run(args: WatchArgs, output: Output) -> Result<(), Failure> {
     loop {
         match watched.go_on(&mut progress).await {
             Ok(()) => {}
-            // The first key makes bucket kv, and all that is in it then is new.
-            Err(failure)
-                if bucket == KV_BUCKET && failure.code.as_deref() == Some("NoSuchBucket") =>
-            {
+            // Once the first write creates the bucket, everything in it is new.
+            Err(failure) if name.is_not_created_yet(&failure) => {
                 progress.token = None;
                 progress.has_begun = true;
             }

@@ -12,6 +12,7 @@
 //!
 //! Elsewhere: who asks (`http/kv`), whether they may (`ops/door`).
 
+mod default_bucket;
 mod error;
 mod name;
 mod range;
@@ -23,6 +24,7 @@ mod watch;
 mod write;
 
 pub use crate::store::Revision;
+pub use default_bucket::{default_bucket, ensure_default_bucket};
 pub use error::{Current, Refused, Why};
 pub use name::KeyName;
 pub use range::{Item, Page, Range, range};

@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 
+use super::default_bucket::create_kv;
 use super::read::failed_condition;
-use super::write::make_bucket;
 use super::{Delete, KeyName, Put, Refused, Replaces, Why, delete, put};
 use crate::auth::caller::{Caller, Said};
 use crate::object::name::KV_BUCKET;
@@ -106,7 +106,7 @@ pub async fn transact(
         |write: &Write| write.name.bucket == KV_BUCKET && write.change != Change::Delete;
     if done.as_ref().is_err_and(|failed| is_missing(&failed.error)) && writes.iter().any(puts_there)
     {
-        let made = Box::pin(make_bucket(ctx, caller)).await;
+        let made = Box::pin(create_kv(ctx, caller)).await;
         made.map_err(|refused| Failed {
             item: None,
             refused,

@@ -14,12 +14,11 @@ use crate::object::metadata::UserMetadata;
 use crate::object::name::KV_BUCKET;
 use crate::object::record::ContentHeaders;
 use crate::object::tags::Tags;
-use crate::ops::{
-    self, CreateBucketCall, DeleteObject, OpContext, OpError, PutObject, RenewObject,
-};
+use crate::ops::{self, DeleteObject, OpContext, OpError, PutObject, RenewObject};
 use crate::store::payload::{Loan, Payload};
 use crate::store::{self, Lock, Revision};
 
+use super::default_bucket::create_kv;
 use super::read::failed_condition;
 use super::{KeyName, Refused};
 
@@ -129,7 +128,7 @@ pub async fn put(ctx: &OpContext, caller: &Caller, mut put: Put) -> Result<Revis
     let written = ops::put_object(ctx, caller, put.call_with(payload)).await;
     let written = match (written, loan.as_ref().and_then(Loan::take)) {
         (Err(OpError::NoSuchBucket { .. }), Some(payload)) => {
-            Box::pin(make_bucket(ctx, caller)).await?;
+            Box::pin(create_kv(ctx, caller)).await?;
             Box::pin(ops::put_object(ctx, caller, put.call_with(payload))).await
         }
         (written, _) => written,
@@ -137,22 +136,6 @@ pub async fn put(ctx: &OpContext, caller: &Caller, mut put: Put) -> Result<Revis
     match written {
         Ok(reply) => Ok(reply.revision),
         Err(error) => Err(refused(ctx, caller, &put.name, put.replaces, error).await),
-    }
-}
-
-/// Makes bucket `kv`.
-pub(super) async fn make_bucket(ctx: &OpContext, caller: &Caller) -> Result<(), Refused> {
-    let create = CreateBucketCall {
-        name: KV_BUCKET.to_owned(),
-        ..CreateBucketCall::default()
-    };
-    match ops::create_bucket(ctx, caller, create).await {
-        // Another request has made it.
-        Ok(_) | Err(OpError::BucketOwned { .. }) => Ok(()),
-        Err(error) => {
-            let what = format!("bucket {KV_BUCKET}, which is not there yet");
-            Err(Refused::of(error, &what).fix(format!("minikv bucket create {KV_BUCKET}")))
-        }
     }
 }
 
@@ -202,7 +185,8 @@ pub async fn delete(
         Ok(reply) => Ok(reply.revision),
         // The first PUT makes it. Before that it counts as empty.
         Err(OpError::NoSuchBucket { bucket })
-            if bucket == KV_BUCKET && delete.replaces == Replaces::Anything =>
+            if (bucket == KV_BUCKET || bucket == ops::private_default_bucket(caller))
+                && delete.replaces == Replaces::Anything =>
         {
             Ok(None)
         }

@@ -15,6 +15,7 @@ use super::kv_port::KvPort;
 use crate::grpc;
 use crate::http::access::Peer;
 use crate::http::refusal;
+use crate::ops::OpContext;
 use crate::s3::log_line::Secured;
 
 #[derive(Clone)]
@@ -34,6 +35,10 @@ impl HttpPort {
             kv,
             secured: None,
         }
+    }
+
+    pub(super) fn operations(&self) -> &OpContext {
+        &self.kv.auditor.ops
     }
 
     async fn route(&self, mut request: Request<Body>, peer: SocketAddr) -> Response<Body> {

@@ -12,6 +12,7 @@ mod process;
 mod signed;
 
 mod access;
+mod default_bucket;
 mod keys;
 mod manual;
 mod ranges;

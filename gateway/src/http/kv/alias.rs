@@ -4,7 +4,7 @@
 //!   curl -X PUT localhost:5000/my-key -d hi     is     PUT /kv/v1/kv/my-key
 //! ```
 //! Always true:
-//! * it reaches bucket `kv` alone;
+//! * it reaches only the default bucket of the default tenant, which is `kv` unless another tenant owns that name;
 //! * it answers this machine alone: the port listens there (`config::check`), a request that a proxy passes on is refused, and so is one
 //!   whose Host header has another name, as that of a page that has its own name resolved to 127.0.0.1 (DNS rebinding).
 //!
@@ -14,13 +14,16 @@ use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
-use axum::http::{Request, Uri};
+use axum::http::{Method, Request, Uri};
 
-use super::Refusal;
 use super::request::ROOT;
+use super::{Refusal, refuse_other_origins};
+use crate::auth::caller::Caller;
 use crate::auth::principal::{DEFAULT_TENANT, Principal};
 use crate::http::access::{is_local, names_this_machine};
+use crate::kv;
 use crate::object::name::KV_BUCKET;
+use crate::ops::OpContext;
 
 /// The type that `curl -d` and `--data-binary` send by themselves. It says nothing of the value.
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -29,10 +32,37 @@ const FORM: &str = "application/x-www-form-urlencoded";
 #[derive(Clone)]
 pub(super) struct Here(pub Arc<Principal>);
 
-/// The call that a request stands for.
+static WHO: LazyLock<Arc<Principal>> =
+    LazyLock::new(|| Arc::new(Principal::tenant_admin("kv-addr", DEFAULT_TENANT)));
+
+/// The call that a request stands for, in the default bucket.
+pub async fn in_default_bucket<B>(
+    ops: &OpContext,
+    request: Request<B>,
+    peer: SocketAddr,
+) -> Result<Request<B>, Refusal> {
+    let mut call = as_call(request, peer)?;
+    // Before anything is created.
+    refuse_other_origins(call.headers())?;
+    let caller = Caller::alone(Principal::clone(&WHO));
+    let bucket = if call.method() == Method::PUT {
+        kv::ensure_default_bucket(ops, &caller).await?
+    } else {
+        kv::default_bucket(ops, &caller).await?
+    };
+    if bucket.name != KV_BUCKET {
+        let (from, to) = (
+            format!("{ROOT}{KV_BUCKET}/"),
+            format!("{ROOT}{}/", bucket.name),
+        );
+        let uri: Result<Uri, _> = call.uri().to_string().replacen(&from, &to, 1).parse();
+        *call.uri_mut() = uri.map_err(|error| Refusal::invalid(error.to_string()))?;
+    }
+    Ok(call)
+}
+
+/// The call that a request stands for, in bucket `kv`.
 pub fn as_call<B>(mut request: Request<B>, peer: SocketAddr) -> Result<Request<B>, Refusal> {
-    static WHO: LazyLock<Arc<Principal>> =
-        LazyLock::new(|| Arc::new(Principal::tenant_admin("kv-addr", DEFAULT_TENANT)));
     let headers = request.headers();
     if !is_local(peer, headers) || !names_this_machine(headers) {
         let what = "this port answers requests from this machine to localhost only";
