@@ -7,6 +7,8 @@
 )]
 
 mod process;
+#[path = "process/signed.rs"]
+mod signed;
 
 use std::io::Write;
 use std::path::Path;
@@ -14,7 +16,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
 use process::{Server, fails, ok, run, text};
-use serde_json::Value;
+use serde_json::{Value, json};
+use signed::Key;
 
 const USERS: &str = "\
 [[users]]
@@ -132,6 +135,92 @@ fn who_deleted_this_is_answered() {
     assert!(!ok(dir, &["bucket", "ls"]).contains("audit"));
     fails(dir, &["ls", ".minikv.audit/"]);
     assert_eq!(server.stop().0, Some(0));
+}
+
+#[test]
+fn admin_calls_record_what_they_affected_and_no_secret() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start_node(dir, &[]);
+    let root = Key::of_root(dir);
+    let call = |key: &Key, method: &str, path: &str, body: Value| {
+        let path = format!("/admin/v1/{path}");
+        key.ask(&server, method, &path, &body.to_string())
+    };
+    let done = |method: &str, path: &str, body: Value| {
+        let (status, response) = call(&root, method, path, body);
+        assert_eq!(status, 200, "{path}: {response}");
+        response
+    };
+    let minio = |method: &str, path: &str, body: &str| {
+        let path = format!("/minio/admin/v3/{path}");
+        let (status, response) = root.send(&server.s3, "s3", method, &path, body.as_bytes());
+        assert_eq!(status, 200, "{path}: {response}");
+    };
+    done("POST", "tenants", json!({ "name": "acme" }));
+    let ann = json!({ "name": "ann", "tenant": "acme", "policies": ["readonly", "tenant-admin"] });
+    done("POST", "users", ann);
+    let new_key = json!({ "user": "ann", "tenant": "acme" });
+    let ann = Key::of(&done("POST", "access-keys", new_key));
+    done("POST", "users", json!({ "name": "bob" }));
+    let secret = "chosen-secret-5521";
+    let chosen = json!({ "user": "bob", "access_key": "BOBSKEY", "secret_key": secret });
+    done("POST", "access-keys", chosen);
+    let swapped = json!({ "user": "bob", "access_key": secret, "secret_key": "BOBS" });
+    assert_eq!(call(&root, "POST", "access-keys", swapped).0, 400);
+    // Ann's own record must not tell her whose key that is.
+    assert_eq!(
+        call(&ann, "DELETE", "access-keys/BOBSKEY", json!({})).0,
+        404
+    );
+    assert_eq!(
+        call(&ann, "POST", "tenants", json!({ "name": "hers" })).0,
+        403
+    );
+    assert_eq!(call(&ann, "POST", "users", json!({ "name": "cy" })).0, 200);
+    done("DELETE", "access-keys/BOBSKEY", json!({}));
+    done("PUT", "quotas/tenants/acme?bytes=5", json!({}));
+    done("PUT", "quotas/buckets/demo?bytes=5", json!({}));
+    let policy = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":["s3:GetObject"],"Resource":["arn:aws:s3:::a/*"]}]}"#;
+    minio("PUT", "add-canned-policy?name=app", policy);
+    let attach = "set-user-or-group-policy?isGroup=false&policyName=app&userOrGroup=bob";
+    minio("PUT", attach, "");
+    minio("DELETE", "remove-user?accessKey=bob", "");
+
+    wait_for(dir, &["--action", "DELETE /admin/v1/users/bob"]);
+    let trail = ok(dir, &["audit", "search"]);
+    for expected in [
+        "POST /admin/v1/tenants  tenant=acme  ok",
+        "POST /admin/v1/users  user=ann policy=readonly,tenant-admin tenant=acme  ok",
+        &format!(
+            "access-keys  user=ann key={} tenant=acme  ok",
+            ann.access_key
+        ),
+        "POST /admin/v1/access-keys  user=bob key=BOBSKEY tenant=default  ok",
+        "POST /admin/v1/access-keys  user=bob key=chosen-s… tenant=default  InvalidRequest",
+        "DELETE /admin/v1/access-keys/BOBSKEY  key=BOBSKEY  InvalidRequest",
+        "POST /admin/v1/tenants  tenant=hers  AccessDenied",
+        "POST /admin/v1/users  user=cy tenant=acme  ok",
+        "DELETE /admin/v1/access-keys/BOBSKEY  user=bob key=BOBSKEY tenant=default  ok",
+        "PUT /admin/v1/quotas/tenants/acme  tenant=acme  ok",
+        "PUT /admin/v1/quotas/buckets/demo  demo  ok",
+        "PUT /admin/v1/policies/app  policy=app  ok",
+        "POST /admin/v1/policies/app/attach  user=bob policy=app tenant=default  ok",
+        "DELETE /admin/v1/users/bob  user=bob tenant=default  ok",
+    ] {
+        assert!(trail.contains(expected), "{expected} is not in\n{trail}");
+    }
+    let found = records(dir, &["--affected", "tenant-admin"]);
+    let parameters: Vec<&Value> = found.iter().map(|one| &one["requestParameters"]).collect();
+    let expected = json!({
+        "path": "/admin/v1/users", "userName": "ann", "policyNames": ["readonly", "tenant-admin"], "tenantName": "acme",
+    });
+    assert_eq!(parameters, [&expected]);
+    let everything = ok(dir, &["audit", "search", "--json"]);
+    for hidden in [secret, &ann.secret_key, "Statement"] {
+        assert!(!everything.contains(hidden), "{hidden} in {everything}");
+    }
+    assert!(ok(dir, &["audit", "verify"]).contains("none is missing"));
 }
 
 /// What was answered more than a second before survives, and so does what the store did not have yet.

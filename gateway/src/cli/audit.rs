@@ -13,6 +13,7 @@ use super::exit::{Exit, Failure};
 use super::output::{Output, visible};
 use super::target::TargetArgs;
 use crate::object::{dates, span};
+use crate::tenancy::audit::record::Affected;
 use crate::tenancy::audit::search::{Found, Search};
 use crate::tenancy::audit::verify::Verified;
 
@@ -82,6 +83,9 @@ struct Which {
     /// By this user: name, canonical id or access key
     #[arg(long)]
     user: Option<String>,
+    /// Admin calls that affected this user, access key, policy, tenant, site, target or node
+    #[arg(long, value_name = "NAME")]
+    affected: Option<String>,
     /// Such as DeleteObject or 'Put*'
     #[arg(long)]
     action: Option<String>,
@@ -99,6 +103,7 @@ impl Which {
             bucket: self.bucket,
             key: self.key,
             user: self.user,
+            affected: self.affected,
             action: self.action,
             outcome: self.outcome,
             request: self.request,
@@ -259,7 +264,8 @@ pub(super) fn line(record: &Value) -> String {
         (Some(bucket), None) => bucket.to_owned(),
         _ => match record.pointer("/requestParameters/count") {
             Some(count) => count.to_string(),
-            None => at("/requestParameters/path").unwrap_or_default().to_owned(),
+            None => affected(record)
+                .unwrap_or_else(|| at("/requestParameters/path").unwrap_or_default().to_owned()),
         },
     };
     let version = at("/requestParameters/versionId").map(|version| format!(" version {version}"));
@@ -271,6 +277,15 @@ pub(super) fn line(record: &Value) -> String {
         at("/sourceIPAddress").unwrap_or_default(),
     );
     visible(line.trim_end())
+}
+
+/// What an admin call affected, such as `user=alice policy=readonly tenant=acme`.
+fn affected(record: &Value) -> Option<String> {
+    let labelled = Affected::FIELDS.iter().filter_map(|(field, label)| {
+        let names: Vec<&str> = Affected::names(record, field).collect();
+        (!names.is_empty()).then(|| format!("{label}={}", names.join(",")))
+    });
+    labelled.reduce(|all, next| format!("{all} {next}"))
 }
 
 fn verified(found: &Verified) -> String {

@@ -9,6 +9,7 @@ use axum::response::Response;
 use minikv_core::kv::KvError;
 
 use super::access::{Administrator, Peer};
+use super::audit_target::AuditTarget;
 use super::console::session;
 use super::identity::By;
 use super::wire::Query;
@@ -68,7 +69,8 @@ pub async fn record(State(state): State<Arc<HttpState>>, request: Request, next:
     let action = route.and_then(|route| actions::of_route(&method, route.as_str()));
     // The beginning of a backup is recorded, and not each MiB of it.
     let reads_backup = route.is_some_and(|route| route.as_str() == super::backups::READ_ROUTE);
-    let response = next.run(request).await;
+    let (request, named) = AuditTarget::read(request).await;
+    let mut response = next.run(request).await;
     let status = response.status();
     let is_refused = matches!(status, StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED);
     let is_read = reads_backup || matches!(method, Method::GET | Method::HEAD);
@@ -76,6 +78,8 @@ pub async fn record(State(state): State<Arc<HttpState>>, request: Request, next:
         return response;
     }
     let now_ms = audit.now_ms();
+    let target = response.extensions_mut().remove::<AuditTarget>();
+    let target = target.unwrap_or(named);
     let who = response.extensions().get::<Administrator>().cloned();
     let signing_in = response.extensions().get::<session::Claimed>().cloned();
     let of_console = of_console.or(signing_in.map(|claimed| claimed.0));
@@ -104,7 +108,10 @@ pub async fn record(State(state): State<Arc<HttpState>>, request: Request, next:
             user_agent: cut(agent.unwrap_or_default()),
             user_identity: identity,
             request_parameters: Parameters {
+                bucket_name: &target.bucket,
+                key: &target.key,
                 path: cut(uri.path()),
+                affected: Some(&target.affected),
                 ..Parameters::default()
             },
             recipient: who.filter(|_| is_of_tenant).and_then(|who| who.only()),

@@ -6,6 +6,7 @@
 //!                                                  `public-metrics` opens it to everybody
 //!   /  /console/…                                  the console: its page is open, and asks like everybody else (`console`)
 //!   /kv/v1/…                                       keys: whoever a bucket lets in (`kv`)
+//!   /_minikv/default-bucket                        any valid key (`kv::default_bucket`)
 //!   /s3/…                                          the demo, if configured (then everything listens on loopback)
 //!   everything else                                signed: SigV4, service `minikv`, with the root key or with that of a user whose
 //!                                                  policies allow it (`actions`); or with a token of such a key
@@ -17,6 +18,7 @@ pub mod access;
 pub mod actions;
 pub mod admin;
 pub mod audit;
+mod audit_target;
 pub mod backups;
 pub mod bearer;
 pub mod body;
@@ -245,6 +247,7 @@ pub fn router(state: Arc<HttpState>, demo: Option<Demo>) -> Router {
         .fallback(async || refusal(StatusCode::NOT_FOUND, "NotFound", "there is nothing here"))
         .method_not_allowed_fallback(other_methods)
         .layer(from_fn_with_state(state.clone(), gateways::left_to_nodes))
+        .layer(from_fn_with_state(state.clone(), audit_target::resolve))
         .layer(from_fn_with_state(state.clone(), access::signed))
         .layer(from_fn_with_state(state.clone(), audit::record))
         .layer(from_fn_with_state(state.clone(), traced::trace));
@@ -255,6 +258,7 @@ pub fn router(state: Arc<HttpState>, demo: Option<Demo>) -> Router {
     let mut router = open
         .merge(local)
         .merge(keys)
+        .merge(kv::default_bucket::routes())
         .merge(pages)
         .merge(signed)
         .with_state(state);

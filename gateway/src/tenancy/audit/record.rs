@@ -110,6 +110,56 @@ pub struct Parameters<'a> {
     pub path: &'a str,
     /// How many things a record stands for that tells of missing ones.
     pub count: Option<u64>,
+    /// What an admin call affected.
+    pub affected: Option<&'a Affected>,
+}
+
+/// What an admin call affected, other than a bucket or object. Names only, never secrets or documents.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Affected {
+    pub user: String,
+    pub access_key: String,
+    pub policies: Vec<String>,
+    pub tenant: String,
+    pub site: String,
+    /// A notification target.
+    pub target: String,
+    pub node: String,
+}
+
+impl Affected {
+    /// The fields of `requestParameters` that hold it, and their labels in `minikv audit`.
+    pub const FIELDS: [(&'static str, &'static str); 7] = [
+        ("userName", "user"),
+        ("accessKeyId", "key"),
+        ("policyNames", "policy"),
+        ("tenantName", "tenant"),
+        ("siteName", "site"),
+        ("targetName", "target"),
+        ("nodeId", "node"),
+    ];
+
+    /// The names in one of these fields of a record.
+    pub fn names<'a>(record: &'a Value, field: &str) -> impl Iterator<Item = &'a str> {
+        let values = match &record["requestParameters"][field] {
+            Value::Array(values) => values.as_slice(),
+            value => std::slice::from_ref(value),
+        };
+        values.iter().filter_map(Value::as_str)
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        field(out, ",\"userName\":", &self.user);
+        field(out, ",\"accessKeyId\":", &self.access_key);
+        if !self.policies.is_empty() {
+            let names = Value::from(self.policies.as_slice()).to_string();
+            push(out, &[",\"policyNames\":", &names]);
+        }
+        field(out, ",\"tenantName\":", &self.tenant);
+        field(out, ",\"siteName\":", &self.site);
+        field(out, ",\"targetName\":", &self.target);
+        field(out, ",\"nodeId\":", &self.node);
+    }
 }
 
 /// Bytes of the bodies.
@@ -171,6 +221,9 @@ impl Record<'_> {
         field(out, ",\"key\":", parameters.key);
         field(out, ",\"versionId\":", parameters.version_id);
         field(out, ",\"path\":", parameters.path);
+        if let Some(affected) = parameters.affected {
+            affected.write(out);
+        }
         if let Some(count) = parameters.count {
             let _ = write!(out, ",\"count\":{count}");
         }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::Audit;
 use super::batch::{self, Name};
 use super::objects::{Backwards, page, read};
+use super::record::Affected;
 use crate::auth::principal::account_number;
 use crate::object::dates;
 use crate::store::{Bucket, KvError, Version};
@@ -42,6 +43,9 @@ pub struct Search {
     /// A user's name, canonical id or access key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// A user, access key, policy, tenant, site, notification target or node that an admin call affected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub affected: Option<String>,
     /// `DeleteObject`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub action: Option<String>,
@@ -84,7 +88,13 @@ impl Search {
             Some(wanted) => matches(wanted, code),
         };
         let time = at("/eventTime").and_then(dates::parse_rfc3339).unwrap_or(0);
+        let affected = self.affected.as_deref().is_none_or(|wanted| {
+            let fields = Affected::FIELDS.iter();
+            let mut names = fields.flat_map(|(field, _)| Affected::names(record, field));
+            names.any(|name| matches(wanted, Some(name)))
+        });
         outcome
+            && affected
             && self.since.is_none_or(|since| time >= since)
             && self.until.is_none_or(|until| time <= until)
             && is(&self.bucket, &["/requestParameters/bucketName"])
