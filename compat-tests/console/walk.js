@@ -239,14 +239,45 @@ await step(page, "a bucket is opened to everybody and closed again", async () =>
   const url = `${read("ready").s3}/photos/green.svg`;
   assert.equal((await fetch(url)).status, 403);
   await page.goto(`${address}/#/buckets/photos/?show=settings`);
-  await page.getByLabel("everybody, without a key").check();
+  const status = page.getByRole("region", { name: "Public access" });
+  await status.getByText("This bucket is not public").waitFor();
+  await page.getByLabel("Allow anyone to download objects").check();
   await page.getByRole("button", { name: "Save" }).click();
-  await page.getByText("The policy holds from now on").waitFor();
+  await status.getByText("Public: read", { exact: true }).waitFor();
   assert.equal((await fetch(url)).status, 200);
-  await page.getByLabel("nobody, or as the policy says").check();
+  await page.getByLabel("None", { exact: true }).check();
   await page.getByRole("button", { name: "Save" }).click();
   await page.getByRole("button", { name: "Save" }).waitFor({ state: "detached" });
+  await status.getByText("This bucket is not public").waitFor();
   assert.equal((await fetch(url)).status, 403);
+});
+
+/** Clicks Save, expects an error with these words, and dismisses it. */
+async function saveFails(words) {
+  await page.getByRole("button", { name: "Save" }).click();
+  const notice = page.locator(".notice.bad", { hasText: words });
+  await notice.getByRole("button").click();
+  await notice.waitFor({ state: "detached" });
+}
+
+await step(page, "a world-writable bucket has a Public badge in its settings and in the bucket list", async () => {
+  const editor = page.getByLabel("Bucket policy (JSON)");
+  await editor.fill('{"Statement": "public"}');
+  assert(await page.getByLabel("Allow anyone to download objects").isDisabled());
+  await saveFails("Invalid policy syntax");
+  await editor.fill(JSON.stringify({ Statement: { Effect: "Allow", Principal: "*", Action: "s3:PutObject", Resource: "arn:aws:s3:::photos/inbox/*" } }));
+  await page.getByRole("button", { name: "Save" }).click();
+  await page.getByText("Anyone can modify this bucket").waitFor();
+  await isAccessible(page, "public bucket");
+  await picture(page, "public");
+  await link("Buckets").click();
+  await main.getByRole("row", { name: /photos/ }).getByText("Public: write").waitFor();
+  assert.equal(await main.getByText("Public:").count(), 1);
+  await picture(page, "public-list");
+  await page.goto(`${address}/#/buckets/photos/?show=settings`);
+  await editor.fill("");
+  await page.getByRole("button", { name: "Save" }).click();
+  await page.getByText("This bucket is not public").waitFor();
 });
 
 await step(page, "old files go by a rule", async () => {
@@ -255,27 +286,72 @@ await step(page, "old files go by a rule", async () => {
   await page.getByLabel("For names that begin with").fill("logs/");
   await page.getByLabel("Delete objects after").fill("30");
   await page.getByRole("button", { name: "Add" }).click();
-  await page.getByText("Below logs/: objects are deleted after 30 days.").waitFor();
+  await page.getByText('With prefix "logs/": objects are deleted after 30 days.').waitFor();
 });
 
-await step(page, "a document without rules deletes none, and all go when somebody says so", async () => {
-  const document = page.getByLabel("The same as JSON");
-  const rules = page.getByRole("listitem").filter({ hasText: "Below logs/" });
+const rulesEditor = page.getByLabel("The same as JSON");
+const rules = page.locator(".rules li");
+const oneRule = (fields) => JSON.stringify({ Rules: [{ ID: "r", Status: "Enabled", Expiration: { Days: 400 }, ...fields }] });
+
+await step(page, "the lifecycle editor rejects wrong types, unknown and duplicate fields, and a document without rules", async () => {
   for (const [text, words] of [
     ["{}", 'no "Rules"'],
     ['{"Rule": []}', 'no "Rules"'],
     ['{"Rules": []}', "is empty"],
-    ['{"Rules": {}}', "is a list"],
+    ['{"Rules": {}}', "Rules must be a list"],
+    ['{"Rules": ["logs/"]}', "Rules[0] must be an object"],
+    [oneRule({ Filter: "logs/" }), "Rules[0].Filter must be an object"],
+    [oneRule({ Filter: null }), "not null"],
+    [oneRule({ Filter: { And: [] } }), "Rules[0].Filter.And must be an object"],
+    [oneRule({ Filter: { Prefix: {} } }), "Rules[0].Filter.Prefix must be a string"],
+    [oneRule({ Filter: { prefix: "logs/" } }), 'unknown field "prefix"'],
+    [oneRule({ Filter: { Tags: [] } }), 'unknown field "Tags"'],
+    [oneRule({ Prefix: "a", Expiration: { Days: "1" } }), "Days must be an integer"],
+    ['{"Rules": [{"Filter": {"Prefix": "a{"}, "Filter": {}}]}', '"Filter" appears twice'],
   ]) {
-    await document.fill(text);
-    await page.getByRole("button", { name: "Save" }).click();
-    await page.locator(".notice.bad", { hasText: words }).last().waitFor();
-    assert.equal(await rules.count(), 1);
+    await rulesEditor.fill(text);
+    await saveFails(words);
   }
-  await page.getByRole("button", { name: "Cancel" }).click();
-  const notices = page.locator(".notice.bad");
-  while (await notices.count()) await notices.first().getByRole("button").click();
-  await page.getByRole("button", { name: "Delete this rule" }).click();
+  await page.reload();
+  await rules.filter({ hasText: 'With prefix "logs/"' }).waitFor();
+});
+
+await step(page, "the summary of a lifecycle rule names all its filters", async () => {
+  const Tags = [
+    { Key: "<b>", Value: "true" },
+    { Key: "n", Value: "7" },
+  ];
+  const text = oneRule({ Filter: { And: { Prefix: "true", Tags, ObjectSizeGreaterThan: 1000, ObjectSizeLessThan: 5000 } } });
+  await rulesEditor.fill(text);
+  await page.getByRole("button", { name: "Save" }).click();
+  await rules.getByText('With prefix "true" and tag "<b>" = "true" and tag "n" = "7" and size over 1,000 bytes and size under 5,000 bytes:').waitFor();
+  await page.getByRole("button", { name: "Save" }).waitFor({ state: "detached" });
+  assert.deepEqual(JSON.parse(await rulesEditor.inputValue()), JSON.parse(text));
+});
+
+await step(page, "a lifecycle rule for the whole bucket is saved only after a confirmation", async () => {
+  const confirmation = page.getByRole("dialog", { name: "Apply to the whole bucket?" });
+  const addRule = async (prefix) => {
+    await page.getByRole("button", { name: "Rule", exact: true }).click();
+    await page.getByLabel("For names that begin with").fill(prefix);
+    await page.getByLabel("Delete objects after").fill("500");
+    await page.getByRole("button", { name: "Add" }).click();
+  };
+  await addRule("");
+  await confirmation.getByText("Whole bucket: objects are deleted after 500 days.").waitFor();
+  await confirmation.getByRole("button", { name: "Cancel" }).click();
+  await page.reload();
+  await rules.first().waitFor();
+  assert.equal(await rules.count(), 1);
+  await rulesEditor.fill(oneRule({ Filter: {} }));
+  await page.getByRole("button", { name: "Save" }).click();
+  await confirmation.getByRole("button", { name: "Apply to whole bucket" }).click();
+  await confirmation.waitFor({ state: "detached" });
+  await rules.getByText("Whole bucket: objects are deleted after 400 days.").waitFor();
+  // The stored rule is written again with the new one, and needs no second confirmation.
+  await addRule("tmp/");
+  await rules.getByText('With prefix "tmp/"').waitFor();
+  await page.getByRole("button", { name: "Delete all" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Delete" }).click();
   await page.getByText("Everything stays until somebody deletes it").waitFor();
 });
@@ -403,7 +479,7 @@ await step(page, "a user gets a key that may only read", async () => {
   await page.getByText("Only root so far").waitFor();
   await page.getByRole("button", { name: "New user" }).click();
   await page.getByLabel("Name").fill("bob");
-  await page.getByRole("checkbox", { name: /^readwrite/ }).uncheck();
+  assert.equal(await page.getByRole("group", { name: "May do" }).getByRole("checkbox", { checked: true }).count(), 0);
   await page.getByRole("checkbox", { name: /^readonly/ }).check();
   await isAccessible(page, "new user");
   await page.getByRole("button", { name: "Create" }).click();
@@ -533,6 +609,14 @@ await step(page, "usage, cluster, audit and settings for clients are there", asy
     await isAccessible(page, name);
     await picture(page, name.toLowerCase());
   }
+});
+
+await step(page, "the audit page names the user, policy and tenant of an admin call", async () => {
+  await page.goto(`${address}/#/audit?affected=bob`);
+  await main.getByText("user=bob policy=readonly tenant=default").waitFor();
+  await main.getByText(`user=bob key=${bob.access_key} tenant=default`).first().waitFor();
+  assert.equal(await main.getByText("user=alice").count(), 0);
+  await picture(page, "audit-targets");
 });
 
 await step(page, "a bucket goes with everything in it, after its name is typed", async () => {

@@ -608,3 +608,26 @@ fn a_server_without_a_console_shows_none() {
         );
     }
 }
+
+#[test]
+fn public_access_is_reported_to_users_who_can_see_the_bucket() {
+    let (home, server, root) = start_by(Server::start_node);
+    let page = Page::sign_in(&server, &root);
+    let all = "/console/v1/public-access";
+    let of_demo = "/console/v1/public-access/demo";
+    assert_eq!(page.ask("GET", all, "").json(), json!({ "buckets": {} }));
+    let policy = r#"{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:PutObject","Resource":"arn:aws:s3:::demo/in/*"}}"#;
+    let put = root.send(&server.s3, "s3", "PUT", "/demo?policy=", policy.as_bytes());
+    assert_eq!(put.0, 204, "{}", put.1);
+    let writable = json!({ "read": false, "write": true, "object_acls": false });
+    let reader = Page::sign_in(&server, &user(&home, "reader", "readonly"));
+    for page in [&page, &reader] {
+        assert_eq!(page.ask("GET", of_demo, "").json(), writable);
+        assert_eq!(page.ask("GET", all, "").json()["buckets"]["demo"], writable);
+    }
+    let operator = Page::sign_in(&server, &user(&home, "oper", "operator"));
+    for path in [all, of_demo] {
+        assert_eq!(operator.ask("GET", path, "").status, 403, "{path}");
+        assert_eq!(ask(&server.http, "GET", path, &[], "").status, 403);
+    }
+}

@@ -1,15 +1,38 @@
 // Lifecycle rules as JSON, in the form of `aws s3api put-bucket-lifecycle-configuration`, and as S3's XML.
 
 import { Refused } from "./api.js";
-import { checksum, escaped, root, s3 } from "./s3.js";
+import { checksum, root, s3 } from "./s3.js";
+import { fromXml, isObject, parseJson, toXml } from "./schema.js";
 
-/** Lists in JSON, and what each of their elements is called in XML. */
-const LISTS = {
-  Rules: "Rule",
-  Transitions: "Transition",
-  NoncurrentVersionTransitions: "NoncurrentVersionTransition",
-  Tags: "Tag",
+/** @typedef {import("./schema.js").Schema} Schema */
+
+/** @type {Schema} */
+const TAG = { fields: { Key: "string", Value: "string" } };
+
+/** @type {Record<string, Schema>} */
+const CONDITIONS = { Prefix: "string", ObjectSizeGreaterThan: "integer", ObjectSizeLessThan: "integer" };
+
+/** @type {Schema} */
+const RULE = {
+  fields: {
+    ID: "string",
+    Status: "string",
+    Prefix: "string",
+    Filter: { fields: { ...CONDITIONS, Tag: TAG, And: { fields: { ...CONDITIONS, Tags: { element: "Tag", of: TAG } } } } },
+    Expiration: { fields: { Days: "integer", Date: "string", ExpiredObjectDeleteMarker: "boolean" } },
+    NoncurrentVersionExpiration: { fields: { NoncurrentDays: "integer", NewerNoncurrentVersions: "integer" } },
+    AbortIncompleteMultipartUpload: { fields: { DaysAfterInitiation: "integer" } },
+    // Valid in S3. The server responds that it does not support them.
+    Transitions: { element: "Transition", of: { fields: { Days: "integer", Date: "string", StorageClass: "string" } } },
+    NoncurrentVersionTransitions: {
+      element: "NoncurrentVersionTransition",
+      of: { fields: { NoncurrentDays: "integer", NewerNoncurrentVersions: "integer", StorageClass: "string" } },
+    },
+  },
 };
+
+/** @type {Schema} */
+const CONFIGURATION = { fields: { Rules: { element: "Rule", of: RULE } } };
 
 /**
  * @typedef {object} Rule
@@ -23,51 +46,12 @@ const LISTS = {
  */
 
 /**
- * @param {Element} element
- * @returns {any}
- */
-function toJson(element) {
-  if (element.children.length === 0) {
-    const text = element.textContent ?? "";
-    if (text === "true" || text === "false") return text === "true";
-    // Names and prefixes may look like numbers.
-    return /Days|NewerNoncurrentVersions|ObjectSize/.test(element.localName) ? Number(text) : text;
-  }
-  /** @type {Record<string, any>} */
-  const json = {};
-  for (const child of element.children) {
-    const list = Object.entries(LISTS).find(([, one]) => one === child.localName)?.[0];
-    // A filter has one tag without a list around it.
-    const inList = list && !(list === "Tags" && element.localName === "Filter");
-    if (inList) (json[list] ??= []).push(toJson(child));
-    else json[child.localName] = toJson(child);
-  }
-  return json;
-}
-
-/**
- * @param {string} name
- * @param {any} json
- * @returns {string}
- */
-function toXml(name, json) {
-  if (Array.isArray(json)) {
-    const one = /** @type {Record<string, string>} */ (LISTS)[name];
-    if (!one) throw new Error(`${name} is no list.`);
-    return json.map((element) => toXml(one, element)).join("");
-  }
-  if (!/^[A-Za-z]+$/.test(name)) throw new Error(`${name} is no part of a rule.`);
-  const inner = json !== null && typeof json === "object" ? Object.entries(json).map(([key, value]) => toXml(key, value)).join("") : escaped(String(json));
-  return `<${name}>${inner}</${name}>`;
-}
-
-/**
  * @param {string} bucket
  * @returns {Promise<Rule[]>}
  */
 export async function readRules(bucket) {
   try {
-    return toJson(root(await s3({ bucket, query: { lifecycle: "" } }))).Rules ?? [];
+    return fromXml(root(await s3({ bucket, query: { lifecycle: "" } })), CONFIGURATION).Rules ?? [];
   } catch (error) {
     if (error instanceof Refused && error.status === 404) return [];
     throw error;
@@ -84,41 +68,77 @@ export async function writeRules(bucket, rules) {
     await s3({ method: "DELETE", bucket, query });
     return;
   }
-  const body = toXml("LifecycleConfiguration", { Rules: rules });
+  const body = toXml("LifecycleConfiguration", CONFIGURATION, { Rules: rules });
   await s3({ method: "PUT", bucket, query, body, headers: await checksum(body) });
 }
 
 /**
- * The rules of a document that somebody has typed. An error says what is wrong with it.
+ * Returns the rules of a document from the editor, or throws an error that says what is wrong with it.
  *
  * @param {string} text
  * @returns {Rule[]}
  */
 export function parseRules(text) {
-  const document = JSON.parse(text);
-  if (document === null || typeof document !== "object" || !("Rules" in document)) throw new Error('The document has no "Rules". To delete all rules, use the button for it.');
-  const other = Object.keys(document).find((name) => name !== "Rules");
-  if (other !== undefined) throw new Error(`"${other}" is no part of the document: it has "Rules" alone.`);
-  if (!Array.isArray(document.Rules)) throw new Error('"Rules" is a list: write it in brackets.');
+  const document = parseJson(text);
+  if (!isObject(document) || !("Rules" in document)) throw new Error('The document has no "Rules". To delete all rules, use the button for it.');
+  toXml("LifecycleConfiguration", CONFIGURATION, document);
   if (document.Rules.length === 0) throw new Error('The list of "Rules" is empty. To delete all rules, use the button for it.');
   return document.Rules;
 }
 
 /**
- * What a rule does, in words.
+ * Describes each filter that narrows a rule. Empty if the rule applies to the whole bucket.
+ *
+ * @param {Rule} rule
+ * @returns {string[]}
+ */
+function filters(rule) {
+  const described = [];
+  for (const filter of [{ Prefix: rule.Prefix }, rule.Filter ?? {}, rule.Filter?.And ?? {}]) {
+    if (filter.Prefix) described.push(`prefix "${filter.Prefix}"`);
+    for (const { Key, Value = "" } of filter.Tag ? [filter.Tag] : (filter.Tags ?? [])) described.push(`tag "${Key}" = "${Value}"`);
+    if (filter.ObjectSizeGreaterThan !== undefined) described.push(`size over ${count(filter.ObjectSizeGreaterThan, "byte")}`);
+    if (filter.ObjectSizeLessThan !== undefined) described.push(`size under ${count(filter.ObjectSizeLessThan, "byte")}`);
+  }
+  return described;
+}
+
+/**
+ * The enabled rules for the whole bucket that are new or changed. Saving them needs a confirmation.
+ *
+ * @param {Rule[]} rules
+ * @param {Rule[]} stored
+ */
+export function newWholeBucketRules(rules, stored) {
+  const xml = (/** @type {Rule} */ rule) => toXml("Rule", RULE, rule);
+  const unchanged = new Set(stored.map(xml));
+  // A minimum size of 0 spares only empty objects.
+  const isWholeBucket = (/** @type {Rule} */ rule) => filters(rule).every((filter) => filter === `size over ${count(0, "byte")}`);
+  return rules.filter((rule) => rule.Status === "Enabled" && isWholeBucket(rule) && !unchanged.has(xml(rule)));
+}
+
+/**
+ * @param {number} amount
+ * @param {string} unit in the singular
+ */
+function count(amount, unit) {
+  return `${amount.toLocaleString("en-US")} ${unit}${amount === 1 ? "" : "s"}`;
+}
+
+/**
+ * A sentence that names all filters and actions of a rule.
  *
  * @param {Rule} rule
  */
-export function inWords(rule) {
-  const days = (/** @type {number} */ count) => (count === 1 ? "a day" : `${count} days`);
-  const said = [];
-  const { Expiration: over, NoncurrentVersionExpiration: older, AbortIncompleteMultipartUpload: open } = rule;
-  if (over?.Days) said.push(`objects are deleted after ${days(over.Days)}`);
-  if (over?.Date) said.push(`objects are deleted on ${String(over.Date).slice(0, 10)}`);
-  if (over?.ExpiredObjectDeleteMarker) said.push("delete markers that hide nothing are removed");
-  if (older?.NoncurrentDays) said.push(`older versions are deleted after ${days(older.NoncurrentDays)}`);
-  if (open?.DaysAfterInitiation) said.push(`unfinished uploads are dropped after ${days(open.DaysAfterInitiation)}`);
-  const prefix = rule.Filter?.Prefix ?? rule.Filter?.And?.Prefix ?? rule.Prefix;
-  const place = prefix ? `Below ${prefix}` : "Everywhere";
-  return `${place}: ${said.join(", ") || "see the JSON"}.`;
+export function summary(rule) {
+  const actions = [];
+  const { Expiration: current, NoncurrentVersionExpiration: older, AbortIncompleteMultipartUpload: uploads } = rule;
+  if (current?.Days) actions.push(`objects are deleted after ${count(current.Days, "day")}`);
+  if (current?.Date) actions.push(`objects are deleted from ${current.Date.slice(0, 10)} on`);
+  if (current?.ExpiredObjectDeleteMarker) actions.push("expired delete markers are removed");
+  const kept = older?.NewerNoncurrentVersions ? ` (except the newest ${older.NewerNoncurrentVersions})` : "";
+  if (older?.NoncurrentDays) actions.push(`older versions${kept} are deleted after ${count(older.NoncurrentDays, "day")}`);
+  if (uploads?.DaysAfterInitiation) actions.push(`incomplete uploads are aborted after ${count(uploads.DaysAfterInitiation, "day")}`);
+  const scope = filters(rule).join(" and ");
+  return `${scope ? `With ${scope}` : "Whole bucket"}: ${actions.join(", ") || "no action"}.`;
 }

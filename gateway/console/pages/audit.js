@@ -14,9 +14,22 @@ function who({ userIdentity: of = {} }) {
   return of.userName ?? (of.type === "Root" ? "root" : of.accessKeyId) ?? "somebody without a key";
 }
 
+/** The request parameters that name the target of an admin call, and their labels. */
+const TARGET = {
+  userName: "user",
+  accessKeyId: "key",
+  policyNames: "policy",
+  tenantName: "tenant",
+  siteName: "site",
+  targetName: "target",
+  nodeId: "node",
+};
+
 /** @param {any} record */
 function what({ requestParameters: on = {} }) {
-  return on.bucketName ? `${on.bucketName}${on.key ? `/${on.key}` : ""}` : "";
+  const object = on.bucketName ? [`${on.bucketName}${on.key ? `/${on.key}` : ""}`] : [];
+  const named = Object.entries(TARGET).filter(([field]) => on[field]);
+  return [...object, ...named.map(([field, label]) => `${label}=${on[field]}`)].join(" ");
 }
 
 /**
@@ -91,7 +104,7 @@ export function Page({ route }) {
       <button class="button" aria-pressed=${isPaused} onClick=${() => setPaused(!isPaused)}><${Icon} name=${isPaused ? "play" : "pause"} />${isPaused ? "Go on" : "Pause"}</button>
     <//>
     <form class="tools filters" onSubmit=${send} onChange=${send} key=${asked}>
-      ${field("user", "User or key")} ${field("bucket", "Bucket")} ${field("action", "Action, as Delete*")}
+      ${field("user", "User or key")} ${field("bucket", "Bucket")} ${field("affected", "Affected user, key or policy")} ${field("action", "Action, as Delete*")}
       <select name="outcome" aria-label="Outcome" defaultValue=${query.outcome ?? ""}>
         ${[["", "All"], ["ok", "Done"], ["refused", "Refused"]].map(([value, words]) => html`<option key=${value} value=${value} selected=${value === (query.outcome ?? "")}>${words}</option>`)}
       </select>

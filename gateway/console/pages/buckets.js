@@ -3,6 +3,7 @@
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask } from "../lib/api.js";
 import { bytes, number, time, exactTime } from "../lib/format.js";
+import { PublicBadge } from "../lib/public.js";
 import { go, link } from "../lib/route.js";
 import { createBucket, listBuckets } from "../lib/s3.js";
 import { Bar, Empty, Failure, Field, Form, Head, Icon, Loading, tell, useLoad } from "../lib/ui.js";
@@ -18,6 +19,7 @@ import { Settings } from "./settings.js";
  * @property {string} created
  * @property {string} [owner]
  * @property {{ bytes: number, objects: number, limit_bytes?: number }} [usage]
+ * @property {import("../lib/public.js").PublicAccess} [access]
  */
 
 /**
@@ -29,9 +31,10 @@ import { Settings } from "./settings.js";
 async function load(session) {
   const all = session.root ? ask("GET", "/admin/v1/buckets").then(({ buckets }) => buckets) : listBuckets();
   const usage = session.can.includes("minikv:ReadUsage") ? ask("GET", "/admin/v1/usage") : { tenants: [] };
-  const [buckets, { tenants }] = await Promise.all([all, usage]);
+  const [buckets, { tenants }, exposed] = await Promise.all([all, usage, ask("GET", "/console/v1/public-access")]);
+  const access = new Map(Object.entries(exposed.buckets));
   const known = new Map(tenants.flatMap((/** @type {any} */ tenant) => tenant.buckets.map((/** @type {any} */ one) => [one.name, one])));
-  return buckets.map((/** @type {Bucket} */ bucket) => ({ ...bucket, usage: known.get(bucket.name) }));
+  return buckets.map((/** @type {Bucket} */ bucket) => ({ ...bucket, usage: known.get(bucket.name), access: access.get(bucket.name) }));
 }
 
 /** @param {{ close: () => void }} props */
@@ -75,12 +78,12 @@ function Table({ buckets }) {
     </thead>
     <tbody>
       ${buckets.map(
-        ({ name, created, owner, usage }) =>
+        ({ name, created, owner, usage, access }) =>
           html`<tr key=${name}>
             <th scope="row">
               ${name.includes("/")
                 ? html`<span class="row" title="This name is its tenant's own. Sign in with a key of that tenant to open it."><${Icon} name="buckets" /><span class="name soft">${name}</span></span>`
-                : html`<a class="row" href=${link("buckets", `${name}/`)}><${Icon} name="buckets" /><span class="name">${name}</span></a>`}
+                : html`<a class="row" href=${link("buckets", `${name}/`)}><${Icon} name="buckets" /><span class="name">${name}</span><${PublicBadge} access=${access} /></a>`}
             </th>
             ${hasOwners && html`<td class="wide soft">${owner}</td>`}
             ${hasUsage &&

@@ -1,10 +1,12 @@
-// A bucket's settings: who may read it, how long things stay, versions, and its end.
+// A bucket's settings: public access, bucket policy, lifecycle rules, versioning and deletion.
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
-import { inWords, parseRules, readRules, writeRules } from "../lib/lifecycle.js";
+import { newWholeBucketRules, parseRules, readRules, summary, writeRules } from "../lib/lifecycle.js";
+import { PublicBadge, describeAccess } from "../lib/public.js";
 import { go, link } from "../lib/route.js";
 import { deleteBucket, deleteObjects, listVersions, readPolicy, readVersioning, setVersioning, writePolicy } from "../lib/s3.js";
+import { isObject, parseJson } from "../lib/schema.js";
 import { Confirm, Failure, Field, Form, Head, Icon, Loading, Switch, Tag, tell, useLoad, useWork } from "../lib/ui.js";
 
 /** @typedef {import("../lib/lifecycle.js").Rule} Rule */
@@ -26,7 +28,7 @@ function Versioning({ bucket, mayWrite }) {
   </section>`;
 }
 
-// ---- who may read ----
+// ---- public access and bucket policy ----
 
 const OPEN = "ReadByEverybody";
 
@@ -61,31 +63,55 @@ function openPrefix(bucket, policy) {
   }
 }
 
-/** @param {{ bucket: string, mayWrite: boolean, isAdmin: boolean }} props */
-function Access({ bucket, mayWrite, isAdmin }) {
+/**
+ * Whether the form can add or remove its statement without losing anything else in the text.
+ *
+ * @param {string} policy
+ */
+function isEditable(policy) {
+  if (policy.trim() === "") return true;
+  try {
+    const document = parseJson(policy);
+    return isObject(document) && [document.Statement].flat().every(isObject);
+  } catch {
+    // The form stays disabled. Saving the text reports what is wrong with it.
+    return false;
+  }
+}
+
+/** @param {{ access: import("../lib/public.js").PublicAccess | undefined, error: Error | undefined, retry: () => void }} props */
+function PublicStatus({ access, error, retry }) {
+  return html`<section class="card" aria-label="Public access">
+    <h2>Public access <${PublicBadge} access=${access} /></h2>
+    ${error ? html`<${Failure} error=${error} retry=${retry} />` : access ? html`<p>${describeAccess(access)}</p>` : html`<${Loading} />`}
+  </section>`;
+}
+
+/** @param {{ bucket: string, mayWrite: boolean, isAdmin: boolean, saved: () => Promise<void> }} props */
+function BucketPolicy({ bucket, mayWrite, isAdmin, saved }) {
   const { data, error, reload } = useLoad(() => readPolicy(bucket).then(pretty), [bucket]);
   const [draft, setDraft] = useState(/** @type {string | undefined} */ (undefined));
   const [busy, run] = useWork();
-  if (error) return html`<section class="card"><h2>Who may read</h2><${Failure} error=${error} retry=${reload} /></section>`;
-  if (data === undefined) return html`<section class="card"><h2>Who may read</h2><${Loading} /></section>`;
+  if (error) return html`<section class="card"><h2>Bucket policy</h2><${Failure} error=${error} retry=${reload} /></section>`;
+  if (data === undefined) return html`<section class="card"><h2>Bucket policy</h2><${Loading} /></section>`;
   const text = draft ?? data;
   const prefix = openPrefix(bucket, text);
   const isJson = text.trim() === "" || isValid(text);
   const save = () =>
     run(async () => {
       await writePolicy(bucket, text);
-      await reload();
+      await Promise.all([reload(), saved()]);
       setDraft(undefined);
-      tell("The policy holds from now on.");
+      tell("Saved the bucket policy.");
     });
   const change = (/** @type {string | undefined} */ next) => setDraft(withOpen(bucket, text, next));
   return html`<section class="card">
-    <h2>Who may read</h2>
+    <h2>Bucket policy</h2>
     <div class="halves">
-      <fieldset disabled=${!mayWrite || !isJson}>
-        <legend class="soft">Besides those whose own policies allow it:</legend>
-        <label class="choice"><input type="radio" name="open" checked=${prefix === undefined} onChange=${() => change(undefined)} /><span>nobody, or as the policy says</span></label>
-        <label class="choice"><input type="radio" name="open" checked=${prefix !== undefined} onChange=${() => change("")} /><span>everybody, without a key</span></label>
+      <fieldset disabled=${!mayWrite || !isEditable(text)}>
+        <legend class="soft">Add a statement to the policy:</legend>
+        <label class="choice"><input type="radio" name="open" checked=${prefix === undefined} onChange=${() => change(undefined)} /><span>None</span></label>
+        <label class="choice"><input type="radio" name="open" checked=${prefix !== undefined} onChange=${() => change("")} /><span>Allow anyone to download objects</span></label>
         ${prefix !== undefined &&
         html`<${Field} label="Only names that begin with" hint="Empty: the whole bucket">
           <input value=${prefix} placeholder="public/" onInput=${(/** @type {any} */ event) => change(event.target.value)} autocomplete="off" spellcheck=${false} />
@@ -96,7 +122,7 @@ function Access({ bucket, mayWrite, isAdmin }) {
         <textarea rows=${rows(text)} readonly=${!mayWrite} value=${text} spellcheck=${false} placeholder="No policy" aria-invalid=${!isJson} onInput=${(/** @type {any} */ event) => setDraft(event.target.value)}></textarea>
       <//>
     </div>
-    ${!isJson && html`<p class="refused" role="alert">This is no JSON yet.</p>`}
+    ${!isJson && html`<p class="refused" role="alert">This is not valid JSON.</p>`}
     ${draft !== undefined &&
     draft !== data &&
     html`<footer>
@@ -143,7 +169,7 @@ function NewRule({ add, close }) {
   const days = (/** @type {string} */ name, /** @type {string} */ label) =>
     html`<${Field} label=${label}><span class="unit"><input name=${name} type="number" min="1" max="36500" inputmode="numeric" />days</span><//>`;
   return html`<${Form} title="New rule" action="Add" close=${close} send=${send}>
-    <${Field} label="For names that begin with" hint="Empty: for everything"><input name="prefix" placeholder="logs/" autocomplete="off" spellcheck=${false} autofocus /><//>
+    <${Field} label="For names that begin with" hint="Empty: the whole bucket"><input name="prefix" placeholder="logs/" autocomplete="off" spellcheck=${false} autofocus /><//>
     ${days("expire", "Delete objects after")} ${days("older", "Delete older versions after")} ${days("open", "Drop unfinished uploads after")}
   <//>`;
 }
@@ -154,16 +180,21 @@ function Lifecycle({ bucket, mayWrite }) {
   const [draft, setDraft] = useState(/** @type {string | undefined} */ (undefined));
   const [adds, setAdds] = useState(false);
   const [doomed, setDoomed] = useState(/** @type {Rule[]} */ ([]));
+  const [unconfirmed, setUnconfirmed] = useState(/** @type {Rule[] | undefined} */ (undefined));
   const [busy, run] = useWork();
   const write = async (/** @type {Rule[]} */ rules) => {
     await writeRules(bucket, rules);
     await reload();
     setDraft(undefined);
   };
+  const save = async (/** @type {Rule[]} */ rules) => {
+    if (newWholeBucketRules(rules, data ?? []).length > 0) setUnconfirmed(rules);
+    else await write(rules);
+  };
   const json = data ? JSON.stringify({ Rules: data }, null, 2) : "";
   const text = draft ?? json;
   return html`<section class="card">
-    <h2>How long things stay</h2>
+    <h2>Lifecycle rules</h2>
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
     ${data &&
     html`<div class="halves">
@@ -173,7 +204,7 @@ function Lifecycle({ bucket, mayWrite }) {
             ${data.map(
               (rule, at) =>
                 html`<li key=${rule.ID ?? at}>
-                  <span>${inWords(rule)} ${rule.Status !== "Enabled" && html`<${Tag} text="off" />`}</span>
+                  <span>${summary(rule)} ${rule.Status !== "Enabled" && html`<${Tag} text="off" />`}</span>
                   ${mayWrite &&
                   html`<button class="quiet" aria-label="Delete this rule" onClick=${() => setDoomed([rule])}><${Icon} name="trash" /></button>`}
                 </li>`,
@@ -193,7 +224,7 @@ function Lifecycle({ bucket, mayWrite }) {
       draft !== json &&
       html`<footer>
         <button class="button" onClick=${() => setDraft(undefined)}>Cancel</button>
-        <button class="button primary" disabled=${busy || !isValid(text)} onClick=${() => run(async () => write(parseRules(text)))}>Save</button>
+        <button class="button primary" disabled=${busy || !isValid(text)} onClick=${() => run(async () => save(parseRules(text)))}>Save</button>
       </footer>`}`}
     ${doomed.length > 0 &&
     html`<${Confirm}
@@ -202,10 +233,16 @@ function Lifecycle({ bucket, mayWrite }) {
       close=${() => setDoomed([])}
       work=${() => write((data ?? []).filter((rule) => !doomed.includes(rule)))}
     >
-      ${doomed.map((rule, at) => html`<p key=${rule.ID ?? at}>${inWords(rule)}</p>`)}
+      ${doomed.map((rule, at) => html`<p key=${rule.ID ?? at}>${summary(rule)}</p>`)}
       <p>What it names stays from then on, until somebody deletes it.</p>
     <//>`}
-    ${adds && html`<${NewRule} add=${(/** @type {Rule} */ rule) => write([...(data ?? []), rule])} close=${() => setAdds(false)} />`}
+    ${unconfirmed &&
+    !adds &&
+    html`<${Confirm} title="Apply to the whole bucket?" action="Apply to whole bucket" close=${() => setUnconfirmed(undefined)} work=${() => write(unconfirmed)}>
+      ${newWholeBucketRules(unconfirmed, data ?? []).map((rule, at) => html`<p key=${at}>${summary(rule)}</p>`)}
+      <p>This affects everything in <b class="plain">${bucket}</b>, including existing objects. Data that a rule deletes permanently cannot be restored.</p>
+    <//>`}
+    ${adds && html`<${NewRule} add=${(/** @type {Rule} */ rule) => save([...(data ?? []), rule])} close=${() => setAdds(false)} />`}
   </section>`;
 }
 
@@ -235,13 +272,16 @@ function Remove({ bucket, close }) {
 /** @param {{ bucket: string, session: import("../lib/api.js").Session }} props */
 export function Settings({ bucket, session }) {
   const { data, error, reload } = useLoad(() => ask("GET", path`/console/v1/rights?bucket=${bucket}`), [bucket]);
+  const access = useLoad(() => ask("GET", path`/console/v1/public-access/${bucket}`), [bucket]);
   const [ends, setEnds] = useState(false);
   const may = (/** @type {string} */ action) => data?.can.includes(`s3:${action}`);
   return html`<${Head} title=${`Settings of ${bucket}`}>
       <a class="button" href=${link("buckets", `${bucket}/`)}><${Icon} name="back" />Objects</a>
     <//>
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
-    ${may("GetBucketPolicy") && html`<${Access} bucket=${bucket} mayWrite=${may("PutBucketPolicy")} isAdmin=${session.can.includes("minikv:ManageUsers")} />`}
+    ${(may("GetBucketPolicy") || may("ListBucket")) && html`<${PublicStatus} access=${access.data} error=${access.error} retry=${access.reload} />`}
+    ${may("GetBucketPolicy") &&
+    html`<${BucketPolicy} bucket=${bucket} mayWrite=${may("PutBucketPolicy")} isAdmin=${session.can.includes("minikv:ManageUsers")} saved=${access.reload} />`}
     ${may("GetLifecycleConfiguration") && html`<${Lifecycle} bucket=${bucket} mayWrite=${may("PutLifecycleConfiguration")} />`}
     ${may("GetBucketVersioning") && html`<${Versioning} bucket=${bucket} mayWrite=${may("PutBucketVersioning")} />`}
     ${may("DeleteBucket") &&

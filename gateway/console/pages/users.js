@@ -39,6 +39,7 @@ function Secret({ made, close }) {
 function Policies({ all, chosen }) {
   return html`<fieldset class="choices">
     <legend>May do</legend>
+    <small>The user gets the permissions of all selected policies.</small>
     ${all.map(
       ({ name, about }) =>
         html`<label class="choice" key=${name}>
@@ -79,7 +80,7 @@ function Create({ tenants, policies, close, done }) {
   return html`<${Form} title="New user" action="Create" close=${close} send=${send}>
     <${Field} label="Name"><input name="name" required pattern="[A-Za-z0-9_.@+\\-]+" maxlength="128" autofocus autocomplete="off" spellcheck=${false} autocapitalize="none" /><//>
     ${tenants.length > 1 && html`<${Field} label="Tenant"><select name="tenant" onChange=${(/** @type {any} */ event) => setOf(event.target.value)}>${tenants.map((tenant) => html`<option key=${tenant}>${tenant}</option>`)}</select><//>`}
-    ${given.length > 0 && html`<${Policies} all=${given} chosen=${["readwrite"]} />`}
+    ${given.length > 0 && html`<${Policies} all=${given} chosen=${[]} />`}
     <label class="choice"><input type="checkbox" name="key" defaultChecked /><span>Make an access key at once</span></label>
   <//>`;
 }

@@ -24,6 +24,7 @@ pub mod permit;
 pub mod policy;
 pub mod post_policy;
 pub mod principal;
+pub mod public_access;
 pub mod session;
 pub mod signature_v2;
 pub mod signature_v4;

@@ -35,7 +35,17 @@ fn is_narrow(condition: &Condition) -> bool {
     // These hold without the key, too.
     let holds_without =
         operator.is_negated || operator.if_exists || operator.several == Some(Several::All);
-    if holds_without || !TELLING.contains(&condition.key.as_str()) {
+    !holds_without && names_fixed_identity(condition)
+}
+
+/// Whether it holds for everyone except those who have a fixed value.
+pub(super) fn requires_other_identity(condition: &Condition) -> bool {
+    let operator = condition.operator;
+    operator.is_negated && operator.several != Some(Several::Any) && names_fixed_identity(condition)
+}
+
+fn names_fixed_identity(condition: &Condition) -> bool {
+    if !TELLING.contains(&condition.key.as_str()) {
         return false;
     }
     match &condition.values {

@@ -7,6 +7,7 @@
 //!   POST /console/v1/sign                     signs a request that the page sends to the S3 port
 //!   POST /console/v1/links/BUCKET/KEY         a link to share                                 (`sign`)
 //!   GET /console/v1/rights                    what the session may do with a bucket           (`rights`)
+//!   GET /console/v1/public-access[/BUCKET]    which buckets are public                        (`public_access`)
 //!   GET /console/v1/clients                   settings for other clients                      (`clients`)
 //! ```
 //! All else the page takes from `/admin/v1/` and the S3 port, which do not know that it is a page.
@@ -17,6 +18,7 @@
 
 mod clients;
 mod files;
+mod public_access;
 mod rights;
 pub mod session;
 mod sign;
@@ -56,6 +58,11 @@ pub fn routes(state: &Arc<HttpState>) -> Router<Arc<HttpState>> {
         .route("/console/{*file}", get(files::file))
         .route("/console/v1/sign", post(sign::sign))
         .route("/console/v1/rights", get(rights::rights))
+        .route("/console/v1/public-access", get(public_access::of_all))
+        .route(
+            "/console/v1/public-access/{bucket}",
+            get(public_access::of_bucket),
+        )
         .route("/console/v1/clients", get(clients::clients))
         .merge(recorded)
         .method_not_allowed_fallback(other_methods)
