@@ -6,6 +6,8 @@
 )]
 
 mod process;
+#[path = "import/relay.rs"]
+mod relay;
 #[path = "process/signed.rs"]
 mod signed;
 
@@ -222,6 +224,34 @@ fn a_bucket_of_another_store_keeps_backups() {
     assert_eq!(there(home.path(), &["restore"]), "");
     assert!(Store::start_in(home).has("demo/a", &value(1, 3 << 20)));
     assert!(there(other.dir(), &["backup"]).contains("lies in the store"));
+}
+
+#[test]
+fn backup_and_restore_survive_a_fault_on_every_call_to_the_store() {
+    let (store, other) = (Store::start(), Store::start());
+    store.put("demo/a", &value(1, 1 << 20));
+    let (keys, faults) = (Key::of_root(other.dir()), relay::quick_faults());
+    let relay = relay::Relay::failing_each_call(&other.server.s3, move |number, _| {
+        faults[number % faults.len()].clone()
+    });
+    let home = tempfile::tempdir().unwrap();
+    for (dir, command) in [(store.dir(), "backup"), (home.path(), "restore")] {
+        let mut command = minikv(
+            dir,
+            &[
+                command,
+                "s3://demo/backups",
+                "--store-endpoint",
+                &relay.url(),
+            ],
+        );
+        command.env("MINIKV_BACKUP_ACCESS_KEY", &keys.access_key);
+        command.env("MINIKV_BACKUP_SECRET_KEY", &keys.secret_key);
+        let done = command.output().unwrap();
+        assert!(done.status.success(), "{}", text(&done.stderr));
+    }
+    assert!(relay.heads().len() > 14, "each fault has occurred");
+    assert!(Store::start_in(home).has("demo/a", &value(1, 1 << 20)));
 }
 
 #[test]

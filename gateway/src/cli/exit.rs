@@ -4,6 +4,8 @@
 
 use std::process::ExitCode;
 
+use crate::outbound::retry::Transient;
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Exit {
@@ -35,6 +37,8 @@ pub struct Failure {
     pub fix: Option<String>,
     /// S3 error code, when the server gave one.
     pub code: Option<String>,
+    /// Set if the failure is transient and the client did not retry, because only its caller can repeat the request.
+    pub retry: Option<Transient>,
 }
 
 impl Failure {
@@ -44,6 +48,7 @@ impl Failure {
             what: what.into(),
             fix: None,
             code: None,
+            retry: None,
         }
     }
 

@@ -140,6 +140,32 @@ impl TargetUrl {
         })
     }
 
+    /// The root of a server. The address is not checked here, but a guarded client checks it when it connects.
+    pub fn origin(is_https: bool, host: &str, port: u16) -> TargetUrl {
+        let mut url = TargetUrl {
+            is_https,
+            host: host.to_owned(),
+            port,
+            authority: String::new(),
+            path: "/".to_owned(),
+        };
+        let default = if is_https { ":443" } else { ":80" };
+        let full = url.host_and_port();
+        full.strip_suffix(default)
+            .unwrap_or(&full)
+            .clone_into(&mut url.authority);
+        url
+    }
+
+    /// With the port, even if it is the default one.
+    pub fn host_and_port(&self) -> String {
+        if self.host.contains(':') {
+            format!("[{}]:{}", self.host, self.port)
+        } else {
+            format!("{}:{}", self.host, self.port)
+        }
+    }
+
     pub fn is_https(&self) -> bool {
         self.is_https
     }

@@ -24,6 +24,7 @@ pub fn minikv(dir: &Path, args: &[&str]) -> Command {
             || name.starts_with("AWS_")
             || name.starts_with("MINIO_")
             || name.starts_with("OTEL_")
+            || name.to_ascii_uppercase().ends_with("_PROXY")
             || name == "RUST_LOG"
         {
             command.env_remove(name);

@@ -4,14 +4,12 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use clap::Args;
 use http::Method;
-use http_body_util::{BodyExt, Limited};
 use md5::{Digest, Md5};
 
 use super::place::{Files, MAX_FILE_BYTES};
@@ -27,8 +25,6 @@ use crate::config::Secret;
 const ENDPOINT: &str = "MINIKV_BACKUP_ENDPOINT";
 const ACCESS_KEY: &str = "MINIKV_BACKUP_ACCESS_KEY";
 const SECRET_KEY: &str = "MINIKV_BACKUP_SECRET_KEY";
-/// For one file. A store that hangs must not keep the server's backup open for ever.
-const FILE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "For s3://")]
@@ -114,20 +110,12 @@ impl Bucket {
         Call::new(method).bucket(&self.name).key(&key)
     }
 
-    async fn in_time<T>(
-        &self,
-        call: impl Future<Output = Result<T, Failure>>,
-    ) -> Result<T, Failure> {
-        let answer = tokio::time::timeout(FILE_TIMEOUT, call).await;
-        answer.map_err(|late| self.client.broken(&late))?
-    }
-
     /// With Content-MD5, which every store checks.
     pub async fn write(&self, file: &str, bytes: Bytes) -> Result<(), Failure> {
         let md5 = BASE64.encode(Md5::digest(&bytes));
         let call = self.call(Method::PUT, file).header("content-md5", md5);
         let sent = self.client.send(call.content(Content::Bytes(bytes), None));
-        self.in_time(sent).await.map(drop)
+        sent.await.map(drop)
     }
 
     pub async fn read(&self, file: &str, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
@@ -135,18 +123,12 @@ impl Bucket {
         if let Some(Range { start, end }) = range {
             call = call.header("range", format!("bytes={start}-{}", end.saturating_sub(1)));
         }
-        self.in_time(async {
-            let body = self.client.open(call).await?.into_body();
-            let whole = Limited::new(body, MAX_FILE_BYTES as usize).collect().await;
-            let whole = whole.map_err(|cause| self.client.broken(cause.as_ref()))?;
-            Ok(whole.to_bytes())
-        })
-        .await
+        self.client.download(call, MAX_FILE_BYTES as usize).await
     }
 
     pub async fn delete(&self, file: &str) -> Result<(), Failure> {
         let sent = self.client.send(self.call(Method::DELETE, file));
-        self.in_time(sent).await.map(drop)
+        sent.await.map(drop)
     }
 
     pub async fn list(&self, folder: &str) -> Result<Files, Failure> {
@@ -156,7 +138,7 @@ impl Bucket {
             .query("prefix", &format!("{}{folder}/", self.prefix));
         let (mut files, mut call) = (Files::new(), first.clone());
         loop {
-            let page = self.in_time(self.client.send_xml(call)).await?;
+            let page = self.client.send_xml(call).await?;
             files.extend(page.all("Contents").filter_map(|line| {
                 let file = line.text_of("Key").strip_prefix(&self.prefix)?;
                 Some((file.to_owned(), line.text_of("Size").parse().ok()?))

@@ -11,10 +11,12 @@ use std::sync::Arc;
 use base64::Engine as _;
 use bytes::Bytes;
 use futures::{TryStreamExt, stream};
-use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Empty, Full, StreamBody};
-use hyper::body::{Frame, Incoming};
+use hyper::body::Frame;
 use parking_lot::Mutex;
+
+pub use crate::outbound::client::Outgoing;
+use crate::outbound::stall::ResponseBody;
 
 /// Bytes read from a file at a time.
 const BLOCK: usize = 256 * 1024;
@@ -23,8 +25,6 @@ const READ_ONCE: &str = "the body of an answer can be read only once";
 
 /// Called with the number of bytes that were sent.
 pub type Progress = Arc<dyn Fn(u64) + Send + Sync>;
-
-pub type Outgoing = UnsyncBoxBody<Bytes, io::Error>;
 
 #[derive(Clone, Default)]
 pub enum Content {
@@ -38,13 +38,13 @@ pub enum Content {
     },
     /// The body of an answer. It goes through without being held in memory, so it can be sent only once.
     Answer {
-        body: Arc<Mutex<Option<Incoming>>>,
+        body: Arc<Mutex<Option<ResponseBody>>>,
         len: u64,
     },
 }
 
 impl Content {
-    pub fn answer(body: Incoming, len: u64) -> Content {
+    pub fn answer(body: ResponseBody, len: u64) -> Content {
         Content::Answer {
             body: Arc::new(Mutex::new(Some(body))),
             len,
@@ -131,13 +131,13 @@ impl Content {
             Content::Answer { body, .. } => match body.lock().take() {
                 None => stream_of_error(io::Error::other(READ_ONCE)),
                 Some(body) => body
+                    .forward()
                     .map_frame(move |frame| {
                         if let (Some(progress), Some(data)) = (&progress, frame.data_ref()) {
                             progress(data.len() as u64);
                         }
                         frame
                     })
-                    .map_err(|cause| io::Error::other(format!("the source has stopped: {cause}")))
                     .boxed_unsync(),
             },
         }

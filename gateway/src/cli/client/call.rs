@@ -1,21 +1,25 @@
 //! Describes a request. It is signed when it is sent, and again for every further try.
 
-use http::{HeaderMap, Method};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use sha2::{Digest, Sha256};
 
 use super::body::{Content, Progress};
 use crate::auth::canonical::encode;
+use crate::cli::exit::{Exit, Failure};
+use crate::object::etag::hex;
+use crate::outbound::store::Ask;
 
 #[derive(Clone)]
 pub struct Call {
-    pub(super) method: Method,
-    pub(super) path: String,
-    pub(super) query: Vec<(String, String)>,
-    pub(super) headers: Vec<(&'static str, String)>,
-    pub(super) copied: HeaderMap,
-    pub(super) content: Content,
-    pub(super) progress: Option<Progress>,
-    pub(super) repeatable: bool,
-    pub(super) service: &'static str,
+    method: Method,
+    path: String,
+    query: Vec<(String, String)>,
+    headers: Vec<(&'static str, String)>,
+    copied: HeaderMap,
+    content: Content,
+    progress: Option<Progress>,
+    repeatable: bool,
+    service: &'static str,
 }
 
 impl Call {
@@ -99,6 +103,42 @@ impl Call {
     pub fn service(mut self, service: &'static str) -> Call {
         self.service = service;
         self
+    }
+
+    pub(super) fn request(&self) -> Result<Ask, Failure> {
+        let mut headers = HeaderMap::new();
+        for (name, text) in &self.headers {
+            let invalid =
+                |_| Failure::new(Exit::Usage, format!("{text:?} cannot be sent in a header"));
+            headers.insert(
+                HeaderName::from_static(name),
+                HeaderValue::from_str(text).map_err(invalid)?,
+            );
+        }
+        headers.extend(self.copied.clone());
+        // Bodies of objects have a CRC64NVME instead of a SHA-256: it costs much less, and the server checks it as well.
+        let sha256 = match &self.content {
+            Content::Bytes(bytes) if self.service == "minikv" => Some(hex(&Sha256::digest(bytes))),
+            _ => None,
+        };
+        let request = Ask::new(self.method.clone(), self.uri())
+            .headers(headers)
+            .signed_for(self.service, sha256);
+        let (content, progress, len) = (
+            self.content.clone(),
+            self.progress.clone(),
+            self.content.len(),
+        );
+        let request = if content.is_repeatable() {
+            request.replayable(move || content.body(progress.clone()), len)
+        } else {
+            request.stream(content.body(progress), len)
+        };
+        Ok(if self.repeatable {
+            request
+        } else {
+            request.once()
+        })
     }
 
     pub fn uri(&self) -> String {

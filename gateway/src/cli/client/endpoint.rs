@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::cli::exit::{Exit, Failure};
+use crate::outbound::address::TargetUrl;
 
 /// `http://host:port`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,15 +30,11 @@ impl Endpoint {
 
     /// `host:port` for URLs and the Host header, without the default port of the scheme.
     pub fn authority(&self) -> String {
-        let host = if self.host.contains(':') {
-            format!("[{}]", self.host)
-        } else {
-            self.host.clone()
-        };
-        match (self.https, self.port) {
-            (false, 80) | (true, 443) => host,
-            (_, port) => format!("{host}:{port}"),
-        }
+        self.url().authority().to_owned()
+    }
+
+    pub fn url(&self) -> TargetUrl {
+        TargetUrl::origin(self.https, &self.host, self.port)
     }
 }
 

@@ -65,7 +65,7 @@ pub struct Refusal {
     /// What the server says to do. Only the HTTP port says it.
     fix: Option<String>,
     /// The region that the server wants requests to be signed for.
-    pub region: Option<String>,
+    region: Option<String>,
 }
 
 impl Refusal {
@@ -88,12 +88,14 @@ impl Refusal {
         let element = text.and_then(Element::parse).unwrap_or_default();
         refusal.code = element.text_of("Code").to_owned();
         refusal.message = element.text_of("Message").to_owned();
-        if ["AuthorizationHeaderMalformed", "PermanentRedirect"].contains(&refusal.code.as_str()) {
-            let named = headers.get("x-amz-bucket-region");
-            let named = named.and_then(|value| value.to_str().ok());
-            let region = Some(element.text_of("Region")).filter(|region| !region.is_empty());
-            refusal.region = region.or(named).map(str::to_owned);
+        // The response to HEAD has no body.
+        if status == StatusCode::RANGE_NOT_SATISFIABLE && refusal.code.is_empty() {
+            "InvalidRange".clone_into(&mut refusal.code);
         }
+        let named = headers.get("x-amz-bucket-region");
+        let named = named.and_then(|value| value.to_str().ok());
+        let region = Some(element.text_of("Region")).filter(|region| !region.is_empty());
+        refusal.region = region.or(named).map(str::to_owned);
         refusal
     }
 
@@ -124,10 +126,17 @@ impl Refusal {
             ("RequestTimeTooSkewed", _, _) => {
                 Some("set the clock of this machine, or of the server".to_owned())
             }
-            // With the right region in the signature, what remains is the address.
-            ("PermanentRedirect", _, Some(region)) => Some(format!(
-                "the bucket lies in {region}: name the address of that region in place of {server}"
-            )),
+            (_, _, region)
+                if self.status.is_redirection() && self.status != StatusCode::NOT_MODIFIED =>
+            {
+                Some(format!(
+                    "only redirects to another region of the same provider are followed: name the bucket's endpoint{} in place of {server}",
+                    region
+                        .as_ref()
+                        .map(|region| format!(" in {region}"))
+                        .unwrap_or_default()
+                ))
+            }
             _ => self.fix.clone(),
         };
         failure

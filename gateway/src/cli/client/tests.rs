@@ -6,7 +6,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use http_body_util::Full;
+use http::{Method, Request};
+use http_body_util::{BodyExt, Full};
+use parking_lot::Mutex;
 
 use super::*;
 use crate::config::{Limits, Secret};

@@ -1,0 +1,189 @@
+//! Which server certificates an outbound connection accepts.
+//!
+//! Always true: the server proves that it has the certificate's private key, however the certificate came to be trusted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
+use tokio_rustls::TlsConnector;
+
+#[derive(Clone, Debug, Default)]
+pub struct Trusted {
+    /// Whether the CAs of this machine count.
+    pub system: bool,
+    /// CAs, or the server's own certificate. The latter must be valid now and name the host, but may have `CA:TRUE`, as self-signed
+    /// certificates usually do.
+    pub listed: Vec<CertificateDer<'static>>,
+    /// Accepted byte for byte, under any name.
+    pub pinned: Vec<CertificateDer<'static>>,
+    /// Verifies as if it were this much later, to learn whether a certificate expires soon.
+    pub ahead: Duration,
+}
+
+impl Trusted {
+    pub fn system() -> Trusted {
+        Trusted {
+            system: true,
+            ..Trusted::default()
+        }
+    }
+
+    pub fn connector(self) -> Result<TlsConnector, Error> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut roots = RootCertStore::empty();
+        if self.system {
+            // Some machines have a few certificates that cannot be read.
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        }
+        for certificate in &self.listed {
+            roots.add(certificate.clone())?;
+        }
+        let by_ca = (!roots.is_empty()).then(|| {
+            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build()
+        });
+        let verifier = Verifier {
+            by_ca: by_ca
+                .transpose()
+                .map_err(|cause| Error::General(cause.to_string()))?,
+            trusted: self,
+            provider: provider.clone(),
+        };
+        let config = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_no_client_auth();
+        Ok(TlsConnector::from(Arc::new(config)))
+    }
+}
+
+#[derive(Debug)]
+struct Verifier {
+    trusted: Trusted,
+    by_ca: Option<Arc<WebPkiServerVerifier>>,
+    provider: Arc<CryptoProvider>,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Trusted {
+            listed,
+            pinned,
+            ahead,
+            ..
+        } = &self.trusted;
+        if ahead.is_zero() && pinned.contains(end_entity) {
+            return Ok(ServerCertVerified::assertion());
+        }
+        let now = now.as_secs().saturating_add(ahead.as_secs());
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(now));
+        let by_ca = self.by_ca.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+        match by_ca.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
+            // `Other` is webpki's objection to `CA:TRUE`. It checks the dates before that and before the issuer, and the name last.
+            Err(Error::InvalidCertificate(
+                CertificateError::Other(_) | CertificateError::UnknownIssuer,
+            )) if listed.contains(end_entity) => {
+                verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
+                Ok(ServerCertVerified::assertion())
+            }
+            verdict => verdict,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(
+            message,
+            cert,
+            signed,
+            &self.provider.signature_verification_algorithms,
+        )
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(
+            message,
+            cert,
+            signed,
+            &self.provider.signature_verification_algorithms,
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.provider
+            .signature_verification_algorithms
+            .supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    /// As `openssl req -x509` and MinIO's certgen make them.
+    fn self_signed(until_year: i32) -> CertificateDer<'static> {
+        let mut params = CertificateParams::new(["minio.test".to_owned()]).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = date_time_ymd(until_year, 1, 1);
+        params
+            .self_signed(&KeyPair::generate().unwrap())
+            .unwrap()
+            .der()
+            .clone()
+    }
+
+    fn accepts(listed: &CertificateDer<'static>, shown: &CertificateDer<'_>, host: &str) -> bool {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut roots = RootCertStore::empty();
+        roots.add(listed.clone()).unwrap();
+        let by_ca = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
+        let verifier = Verifier {
+            trusted: Trusted {
+                listed: vec![listed.clone()],
+                ..Trusted::default()
+            },
+            by_ca: Some(by_ca.build().unwrap()),
+            provider,
+        };
+        let in_2027 = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
+        let host = ServerName::try_from(host).unwrap();
+        verifier
+            .verify_server_cert(shown, &[], &host, &[], in_2027)
+            .is_ok()
+    }
+
+    #[test]
+    fn listed_self_signed_certificate_is_accepted_for_its_host_until_it_expires() {
+        let (valid, expired) = (self_signed(2100), self_signed(2020));
+        assert!(accepts(&valid, &valid, "minio.test"));
+        assert!(!accepts(&valid, &valid, "other.test"));
+        assert!(!accepts(&valid, &self_signed(2100), "minio.test"));
+        assert!(!accepts(&expired, &expired, "minio.test"));
+    }
+}
