@@ -38,6 +38,9 @@ enum What {
         /// A file with a token, which is sent as `Authorization: Bearer TOKEN`
         #[arg(long, value_name = "FILE")]
         token_file: Option<PathBuf>,
+        /// Allow only buckets of this tenant to use it; may be given more than once. Without it, every tenant may
+        #[arg(long = "tenant", value_name = "NAME")]
+        tenants: Vec<String>,
         #[command(flatten)]
         target: Box<TargetArgs>,
     },
@@ -77,24 +80,41 @@ pub async fn run(args: NotifyTargetArgs, output: Output) -> Result<(), Failure> 
             name,
             url,
             token_file,
+            tenants,
             target,
         } => {
             let token = token_file.as_deref().map(value_file::read).transpose()?;
-            let request = TargetRequest { url, token };
+            let users = allowed_tenants(&tenants);
+            let request = TargetRequest {
+                url,
+                token,
+                tenants,
+            };
             let call = with_json(call(Method::PUT, &name), &request);
             let done: Value = ask(&target, call).await?;
             let word = done["done"].as_str().unwrap_or("defined").to_owned();
             output.answer(
-                || format!("{word} target {name}; rules name it as arn:minikv:sqs::{name}:webhook"),
+                || format!("{word} target {name}; rules name it as arn:minikv:sqs::{name}:webhook\ntenants that may use it: {users}"),
                 || done,
             )
         }
         What::Ls { target } => {
             let Targets { targets } = ask(&target, Call::new(Method::GET).path(PATH)).await?;
-            print(output, ["target", "url", "rules", ""], &targets, |target| {
-                let (name, url) = (target.name.clone(), target.url.clone());
-                [name, url, target.rules.to_string(), state(target)]
-            })
+            print(
+                output,
+                ["target", "url", "rules", "tenants", ""],
+                &targets,
+                |target| {
+                    let (name, url) = (target.name.clone(), target.url.clone());
+                    [
+                        name,
+                        url,
+                        target.rules.to_string(),
+                        allowed_tenants(&target.tenants),
+                        state(target),
+                    ]
+                },
+            )
         }
         What::Test { name, target } => {
             let call = call(Method::POST, &name).part("test");
@@ -116,6 +136,15 @@ pub async fn run(args: NotifyTargetArgs, output: Output) -> Result<(), Failure> 
     }
 }
 
+/// The tenants that may use a target or a site, for people.
+pub fn allowed_tenants(tenants: &[String]) -> String {
+    if tenants.is_empty() {
+        "(all)".to_owned()
+    } else {
+        tenants.join(", ")
+    }
+}
+
 /// In words.
 fn state(target: &TargetLine) -> String {
     let mut notes = Vec::new();
@@ -124,6 +153,12 @@ fn state(target: &TargetLine) -> String {
             Some(since) => format!("events wait since {}: {error}", to_the_second(since)),
             None => error.clone(),
         });
+    }
+    if target.blocked_rules > 0 {
+        notes.push(format!(
+            "rules of other tenants are blocked: {}",
+            target.blocked_rules
+        ));
     }
     if let Some(last) = &target.last_gap {
         notes.push(format!(

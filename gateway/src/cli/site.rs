@@ -10,6 +10,7 @@ use super::client::Call;
 use super::cluster::ask;
 use super::exit::Failure;
 use super::identity::{print, with_json};
+use super::notify_target::allowed_tenants;
 use super::output::Output;
 use super::target::TargetArgs;
 use super::value_file;
@@ -42,9 +43,12 @@ enum What {
         /// Region of the site; by default us-east-1
         #[arg(long, value_name = "REGION")]
         region: Option<String>,
-        /// Trust the CAs in this PEM file, and no others, when the site is connected to
+        /// Trust only the CAs in this PEM file, or the site's own self-signed certificate
         #[arg(long, value_name = "FILE")]
         ca_cert: Option<PathBuf>,
+        /// Allow only buckets of this tenant to use it; may be given more than once. Without it, every tenant may
+        #[arg(long = "tenant", value_name = "NAME")]
+        tenants: Vec<String>,
         #[command(flatten)]
         own: Own,
     },
@@ -98,14 +102,17 @@ pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
             secret_key_file,
             region,
             ca_cert,
+            tenants,
             own,
         } => {
+            let users = allowed_tenants(&tenants);
             let request = SiteRequest {
                 endpoint,
                 access_key,
                 secret_key: value_file::read(&secret_key_file)?,
                 region,
                 ca: ca_cert.as_deref().map(value_file::read).transpose()?,
+                tenants,
             };
             let target = TargetArgs {
                 http_endpoint: own.http_endpoint,
@@ -116,13 +123,13 @@ pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
             let done: Value = ask(&target, call).await?;
             let word = done["done"].as_str().unwrap_or("defined").to_owned();
             output.answer(
-                || format!("{word} site {name}; rules name a bucket there as arn:minikv:replication::{name}:BUCKET"),
+                || format!("{word} site {name}; rules name a bucket there as arn:minikv:replication::{name}:BUCKET\ntenants that may use it: {users}"),
                 || done,
             )
         }
         What::Ls { target } => {
             let Sites { sites } = ask(&target, Call::new(Method::GET).path(PATH)).await?;
-            let header = ["site", "endpoint", "access key", "buckets"];
+            let header = ["site", "endpoint", "access key", "buckets", "tenants"];
             print(output, header, &sites, |site| {
                 let (name, endpoint) = (site.name.clone(), site.endpoint.clone());
                 [
@@ -130,6 +137,7 @@ pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
                     endpoint,
                     site.access_key.clone(),
                     site.buckets.join(", "),
+                    allowed_tenants(&site.tenants),
                 ]
             })
         }

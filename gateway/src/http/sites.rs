@@ -32,6 +32,9 @@ pub struct SiteRequest {
     /// Certificates in PEM form that are trusted instead of those of the machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
+    /// The tenants whose buckets may use it. By default all of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tenants: Vec<String>,
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -81,6 +84,7 @@ pub async fn define(
         access_key: new.access_key,
         secret_key: SecretString::from(new.secret_key),
         ca: new.ca,
+        tenants: new.tenants,
     };
     let done = match by.outbound().define_site(&site, &new).await? {
         true => "replaced",

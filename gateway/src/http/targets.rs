@@ -28,6 +28,9 @@ pub struct TargetRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[!-~]{1,4096}$"))]
     pub token: Option<String>,
+    /// The tenants whose buckets may use it. By default all of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tenants: Vec<String>,
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -77,7 +80,9 @@ pub async fn define(
     Json(new): Json<TargetRequest>,
 ) -> Result<Json<TargetDone>, ChangeError> {
     let token = new.token.map(SecretString::from);
-    let defined = by.outbound().define(&target, &new.url, token.as_ref());
+    let defined = by
+        .outbound()
+        .define(&target, &new.url, token.as_ref(), &new.tenants);
     let done = match defined.await? {
         true => "replaced",
         false => "created",

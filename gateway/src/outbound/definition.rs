@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::address::TargetUrl;
 use super::client::{Client, SendError};
+use super::tenants::AllowedTenants;
 use super::webhook::Post;
 use crate::object::encryption::ring::KeyRing;
 use crate::tenancy::identity::sealed::{SealError, Sealed};
@@ -19,6 +20,8 @@ pub struct Definition {
     token: Option<Sealed>,
     /// Milliseconds since 1970.
     pub created_ms: u64,
+    #[serde(default, skip_serializing_if = "AllowedTenants::is_unrestricted")]
+    pub tenants: AllowedTenants,
 }
 
 /// What the token is bound to. No access key looks like this.
@@ -41,6 +44,7 @@ impl Definition {
             token: token.transpose()?,
             url,
             created_ms,
+            tenants: AllowedTenants::default(),
         })
     }
 

@@ -19,10 +19,17 @@ mod definition;
 pub mod lane;
 mod pass;
 pub mod progress;
+pub mod proxy;
+mod redirect;
+mod request;
+pub mod retry;
 mod rules;
 mod runner;
 pub mod site;
+pub mod stall;
 pub mod store;
+pub mod tenants;
+pub mod trust;
 mod webhook;
 pub mod xml;
 
@@ -31,6 +38,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use minikv_core::ids::TenantId;
 use minikv_core::kv::{Kv, KvError, SharedTable};
 use parking_lot::Mutex;
 use schemars::JsonSchema;
@@ -48,6 +56,7 @@ use client::SendError;
 use definition::Definition;
 use lane::Counts;
 use rules::{ByTarget, KnownRules, by_target};
+use tenants::AllowedTenants;
 
 const TABLE: SharedTable = SharedTable::Targets;
 /// Others may change the same target at the same time.
@@ -80,6 +89,12 @@ pub struct TargetLine {
     pub created: String,
     /// Rules of buckets that name it.
     pub rules: usize,
+    /// The tenants that may use it. Empty: all of them.
+    #[serde(default)]
+    pub tenants: Vec<String>,
+    /// Rules of other tenants that name it. They deliver nothing.
+    #[serde(default)]
+    pub blocked_rules: usize,
     /// When the oldest event happened that it has not taken.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_since: Option<String>,
@@ -167,9 +182,10 @@ impl Outbound {
         Ok(is_written)
     }
 
-    /// Whether root has defined it.
-    pub async fn has(&self, name: &str) -> Result<bool, KvError> {
-        Ok(self.definition(name).await?.0.is_some())
+    /// Whether buckets of this tenant may use the target. `None`: there is no such target.
+    pub async fn allows(&self, name: &str, tenant: TenantId) -> Result<Option<bool>, KvError> {
+        let (known, _) = self.definition(name).await?;
+        Ok(known.map(|known| known.tenants.allows(tenant)))
     }
 
     /// Defines a target, or replaces one: what waits for it goes to the new URL. Returns whether there was one.
@@ -178,6 +194,7 @@ impl Outbound {
         name: &str,
         url: &str,
         token: Option<&SecretString>,
+        tenants: &[String],
     ) -> Result<bool, ChangeError> {
         if !is_target_name(name) {
             let why = "the name of a target has 1 to 64 letters, digits, `-`, `_` or `.`";
@@ -205,7 +222,9 @@ impl Outbound {
         let kv = &self.inner.kv;
         let ring = self.inner.ring.read().clone();
         let row = Definition::new(name, &url, token, &ring, kv.now_ms());
-        let row = row.map_err(|error| refused(&error))?.encode();
+        let mut row = row.map_err(|error| refused(&error))?;
+        row.tenants = AllowedTenants::resolve(kv, tenants).await?;
+        let row = row.encode();
         for _ in 0..MAX_TRIES {
             let (known, revision) = self.definition(name).await?;
             if self.write(name, revision, Some(row.clone())).await? {
@@ -260,7 +279,15 @@ impl Outbound {
             let definition = Definition::decode(&row);
             let told = told.remove(&name).unwrap_or_default();
             let unreadable = || "it cannot be read; define it again".to_owned();
+            let tenants = definition
+                .as_ref()
+                .map(|known| known.tenants.clone())
+                .unwrap_or_default();
+            let blocked =
+                |sources| rules::count(sources) - rules::count(&rules::allowed(sources, &tenants));
             TargetLine {
+                tenants: tenants.names(),
+                blocked_rules: all.get(&name).map_or(0, blocked),
                 rules: all.get(&name).map_or(0, rules::count),
                 token: definition.as_ref().is_some_and(Definition::has_token),
                 created: rfc3339(definition.as_ref().map_or(0, |known| known.created_ms)),

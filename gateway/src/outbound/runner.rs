@@ -126,12 +126,11 @@ impl Outbound {
             told: kept.told,
         };
         let ring = self.inner.ring.read().clone();
-        let post = match Definition::decode(&row) {
-            Some(definition) => definition.post(name, &ring),
+        let Some(definition) = Definition::decode(&row) else {
             // `minikv target ls` says so.
-            None => return Ok(None),
+            return Ok(None);
         };
-        let post = match post {
+        let post = match definition.post(name, &ring) {
             Ok(post) => post,
             Err(error) => {
                 let error = Some(error.to_string());
@@ -143,7 +142,13 @@ impl Outbound {
                 return Ok(None);
             }
         };
-        let webhook = Webhook::new(name, post, region.clone(), self.inner.rules.clone());
+        let webhook = Webhook::new(
+            name,
+            post,
+            definition.tenants,
+            region.clone(),
+            self.inner.rules.clone(),
+        );
         let (counts, at) = (self.counts(name), (progress, revision));
         let lane = Arc::new(Lane::new(kv.clone(), name, Arc::new(webhook), counts, at));
         Ok(Some(Running {

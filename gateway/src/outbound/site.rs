@@ -3,12 +3,13 @@
 //! Always true:
 //! * the secret key lies encrypted in group 0, and opens only for this name, endpoint and access key. So whoever can write rows cannot send
 //!   what it signs elsewhere;
-//! * the same addresses are refused as for targets, when a site is defined and at each connect.
+//! * the same addresses are refused as for targets, when a site is defined and at each connect;
+//! * a bucket gets the store of a site only if its tenant may use the site.
 
 use bytes::Bytes;
 use http::Method;
+use minikv_core::ids::TenantId;
 use minikv_core::kv::{Kv, KvError, SharedTable};
-use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use schemars::JsonSchema;
@@ -16,9 +17,14 @@ use secrecy::{ExposeSecret, SecretString};
 use serde::{Deserialize, Serialize};
 
 use super::address::{self, TargetUrl};
-use super::client::{self, Client};
+use super::client::{self, Client, Connector};
+use super::proxy::Proxies;
+use super::retry::RetryPolicy;
 use super::store::{Ask, Keys, Store, StoreError};
+use super::tenants::AllowedTenants;
+use super::trust::Trusted;
 use super::{MAX_TRIES, Outbound, too_fast};
+use crate::config::Environment;
 use crate::object::dates::rfc3339;
 use crate::object::encryption::ring::KeyRing;
 use crate::object::notification::is_target_name;
@@ -37,8 +43,10 @@ pub struct NewSite {
     pub region: Option<String>,
     pub access_key: String,
     pub secret_key: SecretString,
-    /// CAs in PEM, instead of those of this machine.
+    /// CAs or the site's own certificate in PEM, instead of the CAs of this machine.
     pub ca: Option<String>,
+    /// The tenants that may use it. Empty: all of them.
+    pub tenants: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -51,6 +59,8 @@ pub struct Site {
     ca: Option<String>,
     /// Milliseconds since 1970.
     created_ms: u64,
+    #[serde(default, skip_serializing_if = "AllowedTenants::is_unrestricted")]
+    tenants: AllowedTenants,
 }
 
 /// A site, as `minikv site ls` shows it.
@@ -63,6 +73,9 @@ pub struct SiteLine {
     pub created: String,
     /// Those that are replicated there.
     pub buckets: Vec<String>,
+    /// The tenants that may use it. Empty: all of them.
+    #[serde(default)]
+    pub tenants: Vec<String>,
 }
 
 /// Why a site cannot be used.
@@ -79,17 +92,17 @@ fn holder(name: &str, endpoint: &str, access_key: &str) -> String {
     format!("site {name} {endpoint} {access_key}")
 }
 
-fn roots(pem: &str) -> Result<RootCertStore, String> {
-    let mut roots = RootCertStore::empty();
-    for found in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-        let found = found.map_err(|_| "the file of --ca-cert is no PEM".to_owned())?;
-        let added = roots.add(found);
-        added.map_err(|cause| format!("a certificate of --ca-cert cannot be used: {cause}"))?;
+fn trusted(pem: &str) -> Result<Trusted, String> {
+    let listed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+    let listed =
+        listed.map_err(|cause| format!("the file of --ca-cert is not valid PEM: {cause}"))?;
+    if listed.is_empty() {
+        return Err("the file of --ca-cert has no certificate in PEM form".to_owned());
     }
-    match roots.is_empty() {
-        true => Err("the file of --ca-cert has no certificate in PEM form".to_owned()),
-        false => Ok(roots),
-    }
+    Ok(Trusted {
+        listed,
+        ..Trusted::default()
+    })
 }
 
 impl Site {
@@ -109,7 +122,9 @@ impl Site {
             return Err("the secret key is empty".to_owned());
         }
         if let Some(ca) = &new.ca {
-            roots(ca)?;
+            let usable = trusted(ca)?.connector();
+            usable
+                .map_err(|cause| format!("a certificate of --ca-cert cannot be used: {cause}"))?;
         }
         let endpoint = url.to_string().trim_end_matches('/').to_owned();
         let holder = holder(name, &endpoint, &new.access_key);
@@ -120,6 +135,7 @@ impl Site {
             secret_key: secret_key.map_err(|error| error.to_string())?,
             ca: new.ca.clone(),
             created_ms: now_ms,
+            tenants: AllowedTenants::default(),
             endpoint,
         })
     }
@@ -143,17 +159,24 @@ impl Site {
                 self.endpoint, self.access_key
             )
         })?;
-        let authority = url.authority().to_owned();
-        let client = match &self.ca {
-            None => Client::new(url),
-            Some(ca) => Client::trusting(url, roots(ca)?).map_err(|error| error.to_string())?,
+        let trusted = self.ca.as_deref().map(trusted).transpose()?;
+        let environment = Environment::of_process();
+        let connector = Connector {
+            proxies: Proxies::of(&environment),
+            ..Connector::trusting(trusted.unwrap_or_else(Trusted::system))
         };
         let keys = Keys {
             access_key: self.access_key.clone(),
             secret_key,
-            region: self.region.clone(),
+            session_token: None,
         };
-        Ok(Store::new(client, &authority, keys))
+        let policy = RetryPolicy::for_transfers(&environment)?;
+        Ok(Store::new(
+            Client::with(url, connector),
+            Some(keys),
+            self.region.clone(),
+            policy,
+        ))
     }
 }
 
@@ -163,21 +186,46 @@ fn not_found(name: &str) -> ChangeError {
     ))
 }
 
+fn restricted(name: &str) -> ChangeError {
+    ChangeError::Denied(format!(
+        "the site {name} is restricted to other tenants; the server's operator can allow this one: minikv site add {name} ... --tenant TENANT"
+    ))
+}
+
 impl Outbound {
     pub fn kv(&self) -> &Kv {
         &self.inner.kv
     }
 
-    /// The store of a site, with the row that it was made from.
-    pub async fn site(&self, name: &str) -> Result<(Store, Bytes), ChangeError> {
+    async fn read_site(&self, name: &str) -> Result<(Site, Bytes), ChangeError> {
         let row = self.inner.kv.shared_row(TABLE, name.as_bytes()).await?;
         let row = row.ok_or_else(|| not_found(name))?.value;
         let unreadable =
             || ChangeError::Invalid(format!("the site {name} cannot be read; define it again"));
-        let site = Site::decode(&row).ok_or_else(unreadable)?;
+        Ok((Site::decode(&row).ok_or_else(unreadable)?, row))
+    }
+
+    fn store_of(&self, name: &str, site: &Site) -> Result<Store, ChangeError> {
         let ring = self.inner.ring.read().clone();
-        let store = site.store(name, &ring);
-        Ok((store.map_err(ChangeError::Invalid)?, row))
+        site.store(name, &ring).map_err(ChangeError::Invalid)
+    }
+
+    /// The store of a site for a bucket of `tenant`, with the row that it was made from.
+    pub async fn site(&self, name: &str, tenant: TenantId) -> Result<(Store, Bytes), ChangeError> {
+        let (site, row) = self.read_site(name).await?;
+        if !site.tenants.allows(tenant) {
+            return Err(restricted(name));
+        }
+        Ok((self.store_of(name, &site)?, row))
+    }
+
+    /// Fails with `ChangeError::Denied` if the site exists and is restricted to other tenants.
+    pub async fn check_site_tenant(&self, name: &str, tenant: TenantId) -> Result<(), ChangeError> {
+        let row = self.inner.kv.shared_row(TABLE, name.as_bytes()).await?;
+        match row.and_then(|row| Site::decode(&row.value)) {
+            Some(site) if !site.tenants.allows(tenant) => Err(restricted(name)),
+            _ => Ok(()),
+        }
     }
 
     /// Defines a site, or replaces one. Returns whether there was one.
@@ -188,7 +236,7 @@ impl Outbound {
         }
         let kv = &self.inner.kv;
         let ring = self.inner.ring.read().clone();
-        let site = Site::new(name, new, &ring, kv.now_ms()).map_err(ChangeError::Invalid)?;
+        let mut site = Site::new(name, new, &ring, kv.now_ms()).map_err(ChangeError::Invalid)?;
         // A name that cannot be resolved yet may be known later. Its addresses are checked at each connect, too.
         if let Ok(url) = TargetUrl::parse(&site.endpoint) {
             for found in client::resolve(&url).await.unwrap_or_default() {
@@ -196,6 +244,7 @@ impl Outbound {
                 checked.map_err(|error| ChangeError::Invalid(error.to_string()))?;
             }
         }
+        site.tenants = AllowedTenants::resolve(kv, &new.tenants).await?;
         for _ in 0..MAX_TRIES {
             let known = kv.shared_row(TABLE, name.as_bytes()).await?;
             let revision = known.as_ref().map_or(0, |known| known.revision);
@@ -271,6 +320,10 @@ impl Outbound {
                 region: text(|site| site.region),
                 access_key: text(|site| site.access_key),
                 created: text(|site| rfc3339(site.created_ms)),
+                tenants: site
+                    .as_ref()
+                    .map(|site| site.tenants.names())
+                    .unwrap_or_default(),
                 buckets: here.map(|(bucket, _)| bucket.clone()).collect(),
                 name,
             }
@@ -280,9 +333,9 @@ impl Outbound {
 
     /// Whether the site is there and knows the access key.
     pub async fn test_site(&self, name: &str) -> Result<(), SiteError> {
-        let (store, _) = self.site(name).await?;
-        let now = self.inner.kv.now_ms() / 1_000;
-        match store.ask(Ask::service(Method::GET), now).await {
+        let (site, _) = self.read_site(name).await?;
+        let store = self.store_of(name, &site)?.brief();
+        match store.ask(Ask::service(Method::GET)).await {
             // The key is good. It need not be allowed to list all buckets.
             Err(refused) if refused.code() == "AccessDenied" => Ok(()),
             asked => Ok(asked.map(drop)?),

@@ -14,7 +14,8 @@ use secrecy::{ExposeSecret, SecretString};
 
 use super::client::{Client, SendError};
 use super::lane::Receiver;
-use super::rules::{KnownRules, Sources, rule_of};
+use super::rules::{KnownRules, Sources, allowed, rule_of};
+use super::tenants::AllowedTenants;
 use crate::object::s3_event::S3Event;
 
 /// Posts JSON to a target, with its token.
@@ -41,6 +42,7 @@ impl Post {
 pub struct Webhook {
     target: String,
     post: Post,
+    tenants: AllowedTenants,
     region: Arc<str>,
     rules: Arc<KnownRules>,
     /// Those that name this target.
@@ -48,10 +50,17 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    pub fn new(target: &str, post: Post, region: Arc<str>, rules: Arc<KnownRules>) -> Webhook {
+    pub fn new(
+        target: &str,
+        post: Post,
+        tenants: AllowedTenants,
+        region: Arc<str>,
+        rules: Arc<KnownRules>,
+    ) -> Webhook {
         Webhook {
             target: target.to_owned(),
             post,
+            tenants,
             region,
             rules,
             sources: RwLock::default(),
@@ -64,11 +73,18 @@ impl Receiver for Webhook {
     async fn refresh(&self) -> Result<bool, KvError> {
         let rules = self.rules.now().await?;
         let none = Sources::new();
-        let now = rules.get(&self.target).unwrap_or(&none);
+        let tenants = self.rules.tenants_of(&self.target).await?;
+        if tenants.is_some_and(|tenants| tenants != self.tenants) {
+            // The runner replaces this webhook. Until then, events are neither sent nor skipped.
+            return Err(KvError::Unavailable(
+                "the tenants of the target have changed".to_owned(),
+            ));
+        }
+        let now = allowed(rules.get(&self.target).unwrap_or(&none), &self.tenants);
         let mut sources = self.sources.write();
-        let is_other = **sources != *now;
+        let is_other = **sources != now;
         if is_other {
-            *sources = Arc::new(now.clone());
+            *sources = Arc::new(now);
         }
         Ok(is_other)
     }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use http::{HeaderMap, Method};
+use minikv_core::ids::TenantId;
 
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;
@@ -84,15 +85,18 @@ pub async fn put_bucket_replication(
     let mut stores: BTreeMap<Destination, Option<String>> = BTreeMap::new();
     let mut now = None;
     for rule in &mut new.rules {
+        let to = rule.destination();
+        let to = to.map_err(|error| OpError::Request(error.to_string()))?;
+        let allowed = ctx.outbound().check_site_tenant(&to.site, bucket.tenant);
+        allowed.await.map_err(|error| site_error(error, &to))?;
         if let Some(known) = known.iter().find(|known| known.is_same(rule)) {
             rule.clone_from(known);
             continue;
         }
-        let to = rule.destination();
-        let to = to.map_err(|error| OpError::Request(error.to_string()))?;
         if !stores.contains_key(&to) {
             let own = bucket.store().kv().store_id().await.map_err(failed)?;
-            let store = ask_destination(ctx, &to, &format!("{own}/{}", bucket.name)).await?;
+            let store =
+                ask_destination(ctx, &to, bucket.tenant, &format!("{own}/{}", bucket.name)).await?;
             stores.insert(to.clone(), store);
         }
         rule.store = stores.get(&to).cloned().flatten();
@@ -114,24 +118,29 @@ pub async fn put_bucket_replication(
     Ok(())
 }
 
-/// Refuses a destination that cannot take versions, or that is replicated to `own`: this store and bucket. Returns the id of its store, if it
-/// tells one.
-async fn ask_destination(
-    ctx: &OpContext,
-    to: &Destination,
-    own: &str,
-) -> Result<Option<String>, OpError> {
-    let Destination { site, bucket } = to;
-    let (store, _) = ctx.outbound().site(site).await.map_err(|error| match error {
+fn site_error(error: ChangeError, Destination { site, bucket }: &Destination) -> OpError {
+    match error {
         ChangeError::NotFound(_) => OpError::Request(format!(
             "There is no site {site}. Whoever runs the server defines it: minikv site add {site} --endpoint URL --access-key KEY --secret-key-file FILE"
         )),
         ChangeError::Kv(error) => OpError::kv(error, bucket, ""),
         error => OpError::Request(error.to_string()),
-    })?;
-    let now = ctx.now();
+    }
+}
+
+/// Refuses a destination that cannot take versions, or that is replicated to `own`: this store and bucket. Returns the id of its store, if it
+/// tells one.
+async fn ask_destination(
+    ctx: &OpContext,
+    to: &Destination,
+    tenant: TenantId,
+    own: &str,
+) -> Result<Option<String>, OpError> {
+    let Destination { site, bucket } = to;
+    let found = ctx.outbound().site(site, tenant).await;
+    let store = found.map_err(|error| site_error(error, to))?.0.brief();
     let versioning = Ask::bucket(Method::GET, bucket).query("versioning", "");
-    let versioning = store.ask(versioning, now).await.map_err(|error| match error.code() {
+    let versioning = store.ask(versioning).await.map_err(|error| match error.code() {
         "NoSuchBucket" => OpError::Request(format!(
             "Destination bucket must exist: the site {site} has no bucket {bucket}"
         )),
@@ -144,7 +153,7 @@ async fn ask_destination(
             "Destination bucket must have versioning enabled: {bucket} of the site {site} has not"
         )));
     }
-    let told = replication_there(&store, bucket, now).await;
+    let told = replication_there(&store, bucket).await;
     let text = |name: &str| told.get(name).and_then(|value| value.to_str().ok());
     let there = text(STORE);
     let leads_here = |line: &str| line.split(',').any(|place| place.trim() == own);
@@ -159,9 +168,9 @@ async fn ask_destination(
 }
 
 /// What the answer says beside its document. Other stores, and keys that may not ask, tell nothing: replicas are never carried on anyway.
-async fn replication_there(store: &Store, bucket: &str, now: u64) -> HeaderMap {
+async fn replication_there(store: &Store, bucket: &str) -> HeaderMap {
     let ask = Ask::bucket(Method::GET, bucket).query("replication", "");
-    match store.ask(ask, now).await {
+    match store.ask(ask).await {
         Ok(answer) => answer.headers,
         Err(StoreError::Refused { headers, .. }) => *headers,
         Err(StoreError::Unreached(_)) => HeaderMap::new(),

@@ -144,7 +144,10 @@ async fn arrange(ctx: &OpContext, links: &mut Links) -> Result<(), KvError> {
         let now = wanted.get(name);
         let is_same = now.is_some_and(|now| {
             let (old, new) = (&running.link.bucket, &now.bucket);
-            site_of(now) == Some(&running.site) && old.name == new.name && old.owner == new.owner
+            site_of(now) == Some(&running.site)
+                && old.name == new.name
+                && old.owner == new.owner
+                && old.tenant == new.tenant
         });
         if !is_same {
             // Its successor goes on from there.
@@ -201,7 +204,10 @@ async fn start(
     row: &Bytes,
 ) -> Result<Running, ChangeError> {
     let kv = ctx.outbound().kv();
-    let (store, site) = ctx.outbound().site(&wanted.to.site).await?;
+    let (store, site) = ctx
+        .outbound()
+        .site(&wanted.to.site, wanted.bucket.tenant)
+        .await?;
     if site != *row {
         let why = "the site has just been defined anew".to_owned();
         return Err(KvError::Unavailable(why).into());

@@ -63,7 +63,11 @@ async fn line(ctx: &OpContext, name: &str, wanted: &Wanted) -> Result<LinkLine, 
     let progress = progress.unwrap_or_default();
     let (waiting, since_ms) = waiting(kv, wanted, &progress).await?;
     // One that cannot be used has no lane that could say so.
-    let error = match ctx.outbound().site(&wanted.to.site).await {
+    let error = match ctx
+        .outbound()
+        .site(&wanted.to.site, wanted.bucket.tenant)
+        .await
+    {
         Ok(_) => progress.told.error.filter(|_| waiting > 0),
         Err(error) => Some(error.to_string()),
     };
