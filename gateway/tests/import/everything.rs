@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use http::{HeaderMap, Method};
 
-use crate::world::Store;
+use crate::relay::{Action, Relay, fail};
+use crate::world::{Store, answers};
 
 /// Headers that belong to an answer or to a store, not to the object.
 const OF_THE_ANSWER: [&str; 10] = [
@@ -215,5 +216,29 @@ async fn a_bucket_is_set_up_as_it_was() {
             "Suspended"
         );
         assert_eq!(here.versions("old").await, source.versions("old").await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parts_with_gaps_in_their_numbers_or_an_empty_last_part_keep_the_etag() {
+    let (source, here) = (Store::start(&[]), Store::start(&[]));
+    source.put("big", &[], "").await;
+    let large = (5 << 20) + 1;
+    source.upload("big/gaps", &[(2, large), (7, 3)]).await;
+    source.upload("big/empty-end", &[(1, large), (2, 0)]).await;
+    source.upload("big/empty", &[(3, 0)]).await;
+    // As MinIO responds for an empty part, to a key that may not call GetObjectAttributes.
+    let strict = Relay::start(&source.server.s3, |head| {
+        match head.lines().next().unwrap() {
+            line if line.contains("attributes=") => fail(403, "AccessDenied"),
+            line if line.contains("empty-end?partNumber=2") => fail(416, "InvalidRange"),
+            _ => Action::Forward,
+        }
+    });
+    for (from, into) in [(source.url(), "direct"), (strict.url(), "probed")] {
+        let mut import =
+            here.import_command(&from, source.keys(), &["--bucket", "big", "--into", into]);
+        answers(&import.output().unwrap());
+        assert_eq!(here.versions(into).await, source.versions("big").await);
     }
 }

@@ -9,9 +9,12 @@
 #[path = "../process/mod.rs"]
 mod process;
 
+mod attributes;
 mod changes;
 mod everything;
 mod many;
+mod network;
 mod refusals;
+mod relay;
 mod strange_stores;
 mod world;

@@ -90,6 +90,27 @@ impl Store {
         self.put(&format!("{name}?versioning"), &[], xml).await;
     }
 
+    /// An object in parts, each with its number and size.
+    pub async fn upload(&self, path: &str, parts: &[(u32, usize)]) {
+        let (_, begun) = self
+            .send(Method::POST, &format!("{path}?uploads"), &[], "")
+            .await;
+        let begun = Element::parse(&text(&begun)).unwrap();
+        let id = begun.text_of("UploadId");
+        let mut list = String::new();
+        for (number, size) in parts {
+            let part = format!("{path}?partNumber={number}&uploadId={id}");
+            let (head, _) = self
+                .send(Method::PUT, &part, &[], vec![*number as u8; *size])
+                .await;
+            let etag = head["etag"].to_str().unwrap();
+            list += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
+        }
+        let list = format!("<CompleteMultipartUpload>{list}</CompleteMultipartUpload>");
+        self.send(Method::POST, &format!("{path}?uploadId={id}"), &[], list)
+            .await;
+    }
+
     /// A line for each version, as the bucket lists them.
     pub async fn versions(&self, bucket: &str) -> Vec<String> {
         let list = self.xml(&format!("{bucket}?versions")).await;
@@ -109,6 +130,8 @@ impl Store {
         let args = [&["import", "--from", from, "--json"], args].concat();
         let mut command = minikv(self.dir.path(), &args);
         command.env("HOME", self.dir.path());
+        // A fault that lasts is reported after a second.
+        command.env("MINIKV_OUTBOUND_ATTEMPTS", "3");
         command.env("AWS_ACCESS_KEY_ID", keys.0);
         command.env("AWS_SECRET_ACCESS_KEY", keys.1);
         command

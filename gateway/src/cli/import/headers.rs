@@ -1,14 +1,15 @@
 //! From the headers of an object at the source to those of the request that stores it here. Pure.
 //!
 //! ```text
-//!   Content-*, Cache-Control, Expires, x-amz-meta-*, redirect, legal hold     as they are
+//!   Content-*, Cache-Control, Expires, x-amz-meta-*, redirect                 as they are
 //!   storage class                                                            as a label, if we know it
-//!   retention                                                                while it lasts
 //!   encrypted by the source                                                  encrypted here (AES256)
 //!   checksum                                                                 checked and kept
 //!   Last-Modified                                                            x-amz-meta-mtime, if there is none
 //! ```
 //! `mtime` has seconds since 1970 with a fraction. rclone writes and reads it, so its next sync finds nothing to copy.
+//!
+//! Elsewhere: tags, retention and legal hold (`attributes`).
 
 use http::header::{
     CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, EXPIRES,
@@ -21,14 +22,15 @@ use crate::object::labels::Labels;
 use crate::object::metadata;
 use crate::object::replica;
 
-const MTIME: &str = "x-amz-meta-mtime";
+pub const MTIME: &str = "x-amz-meta-mtime";
 const REDIRECT: &str = "x-amz-website-redirect-location";
-const STORAGE_CLASS: &str = "x-amz-storage-class";
-const ENCRYPTION: &str = "x-amz-server-side-encryption";
+pub const STORAGE_CLASS: &str = "x-amz-storage-class";
+pub const ENCRYPTION: &str = "x-amz-server-side-encryption";
 const CUSTOMER_KEY: &str = "x-amz-server-side-encryption-customer-algorithm";
-const LOCK_MODE: &str = "x-amz-object-lock-mode";
-const LOCK_UNTIL: &str = "x-amz-object-lock-retain-until-date";
-const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
+pub const LOCK_MODE: &str = "x-amz-object-lock-mode";
+pub const LOCK_UNTIL: &str = "x-amz-object-lock-retain-until-date";
+pub const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
+pub const TAG_COUNT: &str = "x-amz-tagging-count";
 const CHECKSUM: &str = "x-amz-checksum-";
 const CHECKSUM_TYPE: &str = "x-amz-checksum-type";
 
@@ -46,7 +48,7 @@ pub fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 }
 
 /// Headers of the PUT, or of the start of an upload. `modified_ms` is the object's date at the source.
-pub fn to_store(source: &HeaderMap, modified_ms: u64, now_ms: u64) -> HeaderMap {
+pub fn to_store(source: &HeaderMap, modified_ms: u64) -> HeaderMap {
     let mut out = HeaderMap::new();
     for name in AS_THEY_ARE {
         if let Some(value) = source.get(&name) {
@@ -96,16 +98,15 @@ pub fn to_store(source: &HeaderMap, modified_ms: u64, now_ms: u64) -> HeaderMap 
     if text(source, ENCRYPTION).is_some() {
         put(&mut out, ENCRYPTION, "AES256");
     }
-    let until = text(source, LOCK_UNTIL);
-    let lasts = |until: &&str| dates::parse_rfc3339(until).is_none_or(|until| until > now_ms);
-    if let (Some(mode), Some(until)) = (text(source, LOCK_MODE), until.filter(lasts)) {
-        put(&mut out, LOCK_MODE, mode);
-        put(&mut out, LOCK_UNTIL, until);
-    }
-    if text(source, LEGAL_HOLD) == Some("ON") {
-        put(&mut out, LEGAL_HOLD, "ON");
-    }
     out
+}
+
+/// The date of an object. That of the listing is more precise, if it means the same second.
+pub fn modified_ms(source: &HeaderMap, listed_ms: u64) -> u64 {
+    match text(source, "last-modified").and_then(dates::parse_http_date) {
+        Some(seconds) if seconds != listed_ms / 1_000 => seconds * 1_000,
+        _ => listed_ms,
+    }
 }
 
 /// Whether we have this storage class as a label. Objects of others become STANDARD.
@@ -157,7 +158,7 @@ pub fn has_opaque_etag(headers: &HeaderMap) -> bool {
         || headers.contains_key(CUSTOMER_KEY)
 }
 
-fn put(out: &mut HeaderMap, name: &'static str, value: &str) {
+pub fn put(out: &mut HeaderMap, name: &'static str, value: &str) {
     // What came in a header can go out in one.
     if let Ok(value) = HeaderValue::try_from(value) {
         out.insert(name, value);
@@ -196,8 +197,6 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    const DAY: u64 = 86_400_000;
-
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
         let pair = |(name, value): &(&'static str, &str)| {
             let value = HeaderValue::from_bytes(value.as_bytes()).unwrap();
@@ -219,19 +218,13 @@ mod tests {
             ("x-amz-meta-mtime", "12.5"),
             ("x-amz-website-redirect-location", "/there"),
             ("x-amz-storage-class", "STANDARD_IA"),
-            ("x-amz-object-lock-mode", "GOVERNANCE"),
-            (
-                "x-amz-object-lock-retain-until-date",
-                "1970-01-03T00:00:00Z",
-            ),
-            ("x-amz-object-lock-legal-hold", "ON"),
         ];
         let other = [
             ("x-amz-request-id", "1"),
             ("etag", "\"e\""),
             ("server", "S"),
         ];
-        let sent = to_store(&headers(&[&same[..], &other].concat()), 7, DAY);
+        let sent = to_store(&headers(&[&same[..], &other].concat()), 7);
         assert_eq!(sent, headers(&same));
     }
 
@@ -240,12 +233,6 @@ mod tests {
         let source = [
             ("x-amz-storage-class", "WARM-TIER"),
             ("x-amz-server-side-encryption", "aws:kms"),
-            ("x-amz-object-lock-mode", "COMPLIANCE"),
-            (
-                "x-amz-object-lock-retain-until-date",
-                "1970-01-01T12:00:00.000Z",
-            ),
-            ("x-amz-object-lock-legal-hold", "OFF"),
             ("content-encoding", "gzip,aws-chunked"),
         ];
         let kept = [
@@ -253,11 +240,11 @@ mod tests {
             ("x-amz-server-side-encryption", "AES256"),
             ("x-amz-meta-mtime", "1.007"),
         ];
-        assert_eq!(to_store(&headers(&source), 1_007, DAY), headers(&kept));
+        assert_eq!(to_store(&headers(&source), 1_007), headers(&kept));
         // No room for a date.
         let full = "v".repeat(2040);
         let full = headers(&[("x-amz-meta-a", &full)]);
-        assert_eq!(to_store(&full, 7, DAY), full);
+        assert_eq!(to_store(&full, 7), full);
     }
 
     #[test]

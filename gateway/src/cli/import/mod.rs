@@ -9,18 +9,22 @@
 //! * of one key, the oldest version is copied first;
 //! * nothing is deleted, and nothing that was changed here is replaced, unless `--overwrite` is given.
 //!
-//! Elsewhere: which versions are missing (`plan`), how one is copied and checked (`transfer`, `parts`), buckets (`settings`).
+//! Elsewhere: which versions are missing (`plan`), how one is copied and checked (`transfer`, `parts`), changes under the same ETag
+//! (`refresh`), buckets (`settings`).
 
+mod attributes;
+mod changes;
 mod headers;
+mod layout;
 mod listing;
 mod parts;
 mod plan;
+mod policy;
+mod refresh;
 mod report;
 mod settings;
 mod source;
 mod transfer;
-
-use std::time::Duration;
 
 use clap::Args;
 use futures::stream::{self, TryStreamExt};
@@ -33,16 +37,19 @@ use super::interrupt::until_stopped;
 use super::output::Output;
 use super::target::TargetArgs;
 use crate::config::Environment;
+use crate::outbound::retry::Transient;
+use attributes::{Attribute, SourceAttributes};
 use listing::{Key, Listing, LookUp, Version};
 use parts::OpenUploads;
 use plan::{ByDate, Dated, Plan};
+use refresh::Refresh;
 use report::{Left, Report, add};
 use settings::{Buckets, Prepared};
 use source::{Servers, SourceArgs};
-use transfer::{ANSWER_TIMEOUT, Copied, Current, Transfer, at_source, expect, is_passing, within};
+use transfer::{Copied, Current, Transfer, at_source, expect, is_passing};
 
-/// How often a key is looked at again when a server was away, or somebody else has written it.
-const MAX_TRIES: u32 = 4;
+/// How often a key is tried that another client keeps writing.
+const MAX_CONFLICTS: u32 = 4;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -170,9 +177,13 @@ impl Import<'_> {
             into,
             is_dry_run: self.args.dry_run,
             with_settings: !self.args.no_settings,
+            prefix: self.args.prefix.as_deref().unwrap_or_default(),
         };
         let prepared = buckets.prepare(report).await?;
         self.objects(&buckets, &prepared, report).await?;
+        // With --no-settings, a key that can only list and read is enough, unless the bucket is known to lock its objects.
+        let is_lock = |attribute| attribute != Attribute::Tags && prepared.has_lock();
+        report.name_unreadable(|attribute| buckets.with_settings || is_lock(attribute));
         buckets.finish(&prepared, report).await
     }
 
@@ -185,7 +196,7 @@ impl Import<'_> {
         let listing = |client, bucket, has_versions| Listing {
             client,
             bucket,
-            prefix: self.args.prefix.as_deref().unwrap_or_default(),
+            prefix: buckets.prefix,
             has_versions,
         };
         let here = listing(self.here, buckets.into, true);
@@ -198,6 +209,7 @@ impl Import<'_> {
                 permits: &self.permits,
                 uploads: self.uploads,
                 progress: report.progress(),
+                attributes: SourceAttributes::new(self.source, report, prepared.may_have_lock),
             },
             here: here.clone(),
             report,
@@ -234,22 +246,29 @@ impl OneBucket<'_> {
     /// An error ends the whole import; what concerns only this key is reported.
     async fn copy(&self, key: Key, mut here: Vec<Version>) -> Result<(), Failure> {
         add(&self.report.listed, key.versions.len() as u64);
-        let (mut tried, mut counted) = (0, None);
+        let (mut backoff, mut conflicts, mut counted) = (self.transfer.source.backoff(), 0, None);
         loop {
-            tried += 1;
+            let before = counted;
             let failure = match self.try_copy(&key, &here, &mut counted).await {
                 Ok(()) => break,
                 Err(failure) => failure,
             };
-            let is_changed = failure.exit == Exit::Precondition;
-            if tried == MAX_TRIES || !(is_passing(&failure) || is_changed) {
-                if is_passing(&failure) && !self.do_both_answer().await {
-                    return Err(failure);
-                }
-                self.report.failure(&key.name, failure);
-                break;
+            // Each version gets all attempts.
+            if counted != before {
+                backoff = self.transfer.source.backoff();
             }
-            tokio::time::sleep(Duration::from_millis(200 << tried)).await;
+            let is_conflict = failure.exit == Exit::Precondition;
+            conflicts += u32::from(is_conflict);
+            let conflict =
+                (is_conflict && conflicts < MAX_CONFLICTS).then_some(Transient::Interrupted);
+            match failure.retry.or(conflict) {
+                Some(cause) if backoff.retry(cause).await => {}
+                _ if is_passing(&failure) && !self.do_both_answer().await => return Err(failure),
+                _ => {
+                    self.report.failure(&key.name, failure);
+                    break;
+                }
+            }
             // The last write may have happened, although its answer did not come.
             let mut again = self.here.clone();
             again.prefix = &key.name;
@@ -270,7 +289,7 @@ impl OneBucket<'_> {
         } = &self.transfer;
         for (client, bucket) in [(source, from), (here, into)] {
             let call = Call::new(Method::HEAD).bucket(bucket);
-            let answer = within(ANSWER_TIMEOUT, client.send(call)).await;
+            let answer = client.send(call).await;
             if answer.is_err_and(|failure| is_passing(&failure)) {
                 return false;
             }
@@ -287,9 +306,19 @@ impl OneBucket<'_> {
     ) -> Result<(), Failure> {
         let report = self.report;
         let all = key.versions.len();
-        let Some(first) = self.missing(key, here).await? else {
+        let Some(present) = self.missing(key, here).await? else {
             return Ok(());
         };
+        let refresh = Refresh {
+            transfer: &self.transfer,
+            report,
+            is_dry_run: self.args.dry_run,
+            overwrites: self.args.overwrite,
+        };
+        let first = refresh.newest(key, here, present).await?;
+        if counted.is_none() {
+            refresh.older(key, here, first, first < present).await?;
+        }
         match *counted {
             None => {
                 add(&report.present, first.min(here.len()) as u64);
@@ -391,7 +420,7 @@ impl OneBucket<'_> {
         if !version.id.is_empty() {
             call = call.query("versionId", &version.id);
         }
-        match within(ANSWER_TIMEOUT, client.send(call)).await {
+        match client.send(call).await {
             Ok((answer, _)) => Ok(headers::dated(&answer)),
             // It was deleted after it was listed.
             Err(failure) if failure.exit == Exit::NotFound => Ok(Dated::default()),

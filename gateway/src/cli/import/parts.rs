@@ -1,7 +1,7 @@
 //! Copies an object in parts: those of the source, so that the copy has the same ETag.
 //!
 //! ```text
-//!   HEAD ──> begin an upload ──> GET of each part ──> the same part here ──> complete, if that gives the source's ETag
+//!   HEAD ──> begin an upload ──> GET of each range ──> the same part here ──> complete, if that gives the source's ETag
 //! ```
 //! Always true:
 //! * an upload is completed only when all bytes of the object have arrived;
@@ -9,7 +9,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::ops::Range;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -19,8 +19,8 @@ use http::Method;
 
 use super::headers;
 use super::transfer::{
-    ANSWER_TIMEOUT, BAD_DIGEST, Copied, Current, Place, Seen, Transfer, Tried, Way, at_source,
-    conditions, etag_of, is_passing, length, time_for, within,
+    BAD_DIGEST, Copied, Current, Place, Seen, Transfer, Tried, Way, at_source, conditions, etag_of,
+    expect, length,
 };
 use crate::cli::client::body::Content;
 use crate::cli::client::{Call, Client};
@@ -29,9 +29,8 @@ use crate::object::checksum::Algorithm;
 use crate::object::etag::{multipart_etag, unquoted};
 use crate::outbound::xml::{Element, escaped};
 
-const MAX_TRIES: u32 = 4;
 /// S3's limit.
-const MAX_PARTS: u64 = 10_000;
+pub const MAX_PARTS: u64 = 10_000;
 /// Parts of one object that are copied at the same time.
 const PARALLEL_PARTS: usize = 8;
 /// Where the source's parts cannot be used.
@@ -48,7 +47,7 @@ impl OpenUploads {
     pub async fn abort(&self, client: &Client) {
         for (bucket, key, id) in self.0.take() {
             // Whatever stays is removed by the server after some days.
-            let _ = client.send(abort(&bucket, &key, &id)).await;
+            let _ = client.send(abort(&bucket, &key, &id).once()).await;
         }
     }
 }
@@ -65,21 +64,20 @@ pub fn parts_of(etag: &str) -> Option<u64> {
 }
 
 /// Where the parts of an object begin.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 enum Cut {
-    /// The source knows its parts by their numbers.
-    Numbered { count: u64 },
+    /// The sizes of the source's parts.
+    Sizes(Vec<u64>),
     /// All have this length, but for the last one.
     Every { bytes: u64 },
 }
 
 impl Cut {
-    /// `numbered`: how many parts the source says it has.
-    fn of(seen: &Seen, numbered: Option<u64>, way: Way) -> Cut {
+    /// For an object whose parts are unknown, or cannot be used.
+    fn guess(seen: &Seen, way: Way) -> Cut {
         let told =
             parts_of(&seen.etag).filter(|count| way != Way::OwnParts && *count <= seen.bytes);
         match told {
-            Some(count) if numbered == Some(count) => Cut::Numbered { count },
             // Clients make all parts alike, but the last.
             Some(count) => {
                 let usual = USUAL_PARTS_MIB.map(|mib| mib << 20);
@@ -96,11 +94,19 @@ impl Cut {
         }
     }
 
-    fn count(self, total: u64) -> u64 {
-        match self {
-            Cut::Numbered { count } => count,
-            Cut::Every { bytes } => total.div_ceil(bytes).max(1),
-        }
+    /// The bytes of each part. An empty object has one part.
+    fn ranges(&self, total: u64) -> Vec<Range<u64>> {
+        let sizes = match self {
+            Cut::Sizes(sizes) => sizes.clone(),
+            Cut::Every { bytes } => vec![*bytes; total.div_ceil(*bytes).max(1) as usize],
+        };
+        let mut end = 0;
+        let range = |size: u64| {
+            let start = end;
+            end = total.min(start + size);
+            start..end
+        };
+        sizes.into_iter().map(range).collect()
     }
 }
 
@@ -123,7 +129,7 @@ impl Transfer<'_> {
     ) -> Result<Tried, Failure> {
         let call = self.read(Method::HEAD, place);
         let call = call.header("x-amz-checksum-mode", "ENABLED");
-        let head = match within(ANSWER_TIMEOUT, self.source.send(call.clone())).await {
+        let head = match self.source.send(call).await {
             Err(failure) if failure.exit == Exit::NotFound => {
                 return Ok(Tried::Copied(Copied::Gone));
             }
@@ -133,16 +139,10 @@ impl Transfer<'_> {
         if seen != *listed {
             return Ok(Tried::Changed(seen));
         }
-        // Stores that cannot find a part by its number ignore it, or refuse.
-        let first = within(
-            ANSWER_TIMEOUT,
-            self.source.send(call.query("partNumber", "1")),
-        )
-        .await;
-        let numbered = first.ok().and_then(|(first, _)| {
-            let count = headers::text(&first, "x-amz-mp-parts-count")?;
-            count.parse().ok()
-        });
+        let sizes = match parts_of(&seen.etag).filter(|_| way != Way::OwnParts) {
+            Some(count) => Box::pin(self.part_sizes(place, count, seen.bytes)).await?,
+            None => None,
+        };
 
         let mut create = Call::new(Method::POST)
             .bucket(self.into)
@@ -156,7 +156,7 @@ impl Transfer<'_> {
                 .header("x-amz-checksum-algorithm", algorithm)
                 .header("x-amz-checksum-type", kind);
         }
-        let (answer, body) = within(ANSWER_TIMEOUT, self.here.send(create)).await?;
+        let (answer, body) = self.here.send(create).await?;
         let body = std::str::from_utf8(&body).ok().and_then(Element::parse);
         let id = body.unwrap_or_default().text_of("UploadId").to_owned();
         let open = (self.into.to_owned(), place.key.to_owned(), id.clone());
@@ -166,7 +166,7 @@ impl Transfer<'_> {
         let upload = Upload {
             id: &id,
             seen: &seen,
-            cut: Cut::of(&seen, numbered, way),
+            cut: sizes.map_or_else(|| Cut::guess(&seen, way), Cut::Sizes),
             is_md5: way == Way::SameEtag && !is_opaque && parts_of(&seen.etag).is_some(),
         };
         let done = self.send_parts(place, &upload, current).await;
@@ -185,8 +185,8 @@ impl Transfer<'_> {
         current: &Current,
     ) -> Result<Copied, Failure> {
         let Seen { etag, bytes } = upload.seen;
-        let count = upload.cut.count(*bytes);
-        let sending = (1..=count).map(|number| self.part(place, upload, number));
+        let parts = (1..).zip(upload.cut.ranges(*bytes));
+        let sending = parts.map(|(number, range)| self.part(place, upload, number, range));
         let sent: Vec<(String, u64)> = stream::iter(sending)
             .buffered(PARALLEL_PARTS)
             .try_collect()
@@ -217,20 +217,12 @@ impl Transfer<'_> {
             .query("uploadId", upload.id)
             .header("content-type", "application/xml")
             .content(Content::Bytes(Bytes::from(list)), None);
-        let complete = self.here.send_xml(conditions(complete, current));
-        let answer = within(ANSWER_TIMEOUT, complete).await?;
-        // S3 may answer 200 with an error in the body.
-        match answer.text_of("ETag") {
-            "" => {
-                let mut failure = Failure::new(Exit::Failure, answer.text_of("Message"));
-                failure.code = Some(answer.text_of("Code").to_owned());
-                Err(failure)
-            }
-            etag => Ok(Copied::Object {
-                etag: unquoted(etag).to_owned(),
-                bytes: arrived,
-            }),
-        }
+        let answer = self.here.send_xml(conditions(complete, current)).await?;
+        expect(&answer, "CompleteMultipartUploadResult")?;
+        Ok(Copied::Object {
+            etag: unquoted(answer.text_of("ETag")).to_owned(),
+            bytes: arrived,
+        })
     }
 
     /// ETag and length of the part here.
@@ -239,15 +231,17 @@ impl Transfer<'_> {
         place: Place<'_>,
         upload: &Upload<'_>,
         number: u64,
+        range: Range<u64>,
     ) -> Result<(String, u64), Failure> {
-        let mut tried = 0;
+        let mut backoff = self.source.backoff();
         loop {
-            tried += 1;
-            match self.try_part(place, upload, number).await {
-                Err(failure) if is_passing(&failure) && tried < MAX_TRIES => {
-                    tokio::time::sleep(Duration::from_millis(200 << tried)).await;
-                }
-                done => return done,
+            let mut failure = match self.try_part(place, upload, number, range.clone()).await {
+                Ok(etag) => return Ok((etag, range.end - range.start)),
+                Err(failure) => failure,
+            };
+            match failure.retry.take() {
+                Some(cause) if backoff.retry(cause).await => {}
+                _ => return Err(failure),
             }
         }
     }
@@ -257,44 +251,31 @@ impl Transfer<'_> {
         place: Place<'_>,
         upload: &Upload<'_>,
         number: u64,
-    ) -> Result<(String, u64), Failure> {
+        range: Range<u64>,
+    ) -> Result<String, Failure> {
         let _permit = self.permits.acquire().await;
-        let Seen { etag, bytes: total } = upload.seen;
-        let call = self.read(Method::GET, place);
-        let call = call.header("if-match", format!("\"{etag}\""));
-        let (call, wanted) = match upload.cut {
-            Cut::Numbered { .. } => (call.query("partNumber", &number.to_string()), None),
-            // No range can name the bytes of an empty object.
-            Cut::Every { .. } if *total == 0 => (call, Some(0)),
-            Cut::Every { bytes } => {
-                let (from, to) = ((number - 1) * bytes, (number * bytes).min(*total));
-                let range = format!("bytes={from}-{}", to - 1);
-                (call.header("range", range), Some(to - from))
-            }
-        };
-        let md5 = match upload.is_md5 {
-            true => None,
-            false => Some(self.md5(call.clone()).await?),
-        };
-        let answer = within(ANSWER_TIMEOUT, self.source.open(call)).await;
-        let (head, body) = answer.map_err(at_source)?.into_parts();
-        let bytes = length(&head.headers);
-        let bytes = bytes.filter(|bytes| wanted.is_none_or(|wanted| wanted == *bytes));
-        let Some(bytes) = bytes else {
-            let what = format!("the source does not send part {number} alone");
-            return Err(Failure::new(Exit::Failure, what));
-        };
         let mut put = Call::new(Method::PUT)
             .bucket(self.into)
             .key(place.key)
             .query("partNumber", &number.to_string())
-            .query("uploadId", upload.id)
-            .content(Content::answer(body, bytes), Some(self.progress.clone()));
-        if let Some(md5) = md5 {
-            put = put.header("content-md5", BASE64.encode(md5));
+            .query("uploadId", upload.id);
+        // No range can name the bytes of an empty part.
+        if !range.is_empty() {
+            let call = self.read(Method::GET, place);
+            let call = call.header("if-match", format!("\"{}\"", upload.seen.etag));
+            let call = call.header("range", format!("bytes={}-{}", range.start, range.end - 1));
+            if !upload.is_md5 {
+                put = put.header("content-md5", BASE64.encode(self.md5(call.clone()).await?));
+            }
+            let (head, body) = self.source.stream(call).await.map_err(at_source)?;
+            let bytes = range.end - range.start;
+            if length(&head) != Some(bytes) {
+                let what = format!("the source does not send part {number} alone");
+                return Err(Failure::new(Exit::Failure, what));
+            }
+            put = put.content(Content::answer(body, bytes), Some(self.progress.clone()));
         }
-        let (answer, _) = within(time_for(bytes), self.here.send(put)).await?;
-        Ok((etag_of(&answer), bytes))
+        Ok(etag_of(&self.here.send(put).await?.0))
     }
 }
 
@@ -321,14 +302,13 @@ mod tests {
     #[test]
     fn parts_are_those_of_the_source() {
         let large = seen("-3", 20 * MIB + 1);
-        let same = Cut::of(&large, Some(3), Way::SameEtag);
-        assert_eq!(same, Cut::Numbered { count: 3 });
+        assert_eq!(Cut::Sizes(vec![5, 7, 0]).ranges(12), [0..5, 5..12, 12..12]);
         // Parts that the source does not tell are those of a usual client, or all alike.
-        let usual = Cut::of(&large, None, Way::SameEtag);
+        let usual = Cut::guess(&large, Way::SameEtag);
         assert_eq!(usual, Cut::Every { bytes: 8 * MIB });
-        assert_eq!(usual.count(large.bytes), 3);
+        assert_eq!(usual.ranges(large.bytes).len(), 3);
         assert_eq!(
-            Cut::of(&seen("-2", 5), None, Way::SameEtag),
+            Cut::guess(&seen("-2", 5), Way::SameEtag),
             Cut::Every { bytes: 3 }
         );
     }
@@ -336,12 +316,15 @@ mod tests {
     #[test]
     fn parts_that_s3_does_not_allow_are_cut_anew() {
         let own = Cut::Every { bytes: 16 * MIB };
-        assert_eq!(Cut::of(&seen("-3", 3 * MIB), Some(3), Way::OwnParts), own);
-        assert_eq!(Cut::of(&seen("-3", 2), None, Way::SameEtag), own);
-        assert_eq!(own.count(0), 1);
+        assert_eq!(Cut::guess(&seen("-3", 3 * MIB), Way::OwnParts), own);
+        assert_eq!(Cut::guess(&seen("-3", 2), Way::SameEtag), own);
+        assert_eq!(own.ranges(0).len(), 1);
         // One PUT of 1 TiB, as some stores allow.
         let huge = seen("", 1 << 40);
-        let cut = Cut::of(&huge, None, Way::SameEtag);
-        assert!((9_990..=10_000).contains(&cut.count(huge.bytes)), "{cut:?}");
+        let cut = Cut::guess(&huge, Way::SameEtag);
+        assert!(
+            (9_990..=10_000).contains(&cut.ranges(huge.bytes).len()),
+            "{cut:?}"
+        );
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 
+use super::attributes::Attribute;
 use crate::cli::client::body::Progress;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::Output;
@@ -26,10 +27,15 @@ pub struct Report {
     pub bytes: Cell<u64>,
     /// They were here already.
     pub present: Cell<u64>,
+    /// Of those: their tags, retention or legal hold were brought up to date.
+    pub updated: Cell<u64>,
     /// Older than those that are here.
     pub older_missing: Cell<u64>,
     /// Deleted at the source after they were listed.
     pub gone: Cell<u64>,
+    /// By `Attribute`: of how many versions the source denied it, and the first of their keys.
+    unreadable: RefCell<[(u64, String); 3]>,
+    warnings: RefCell<Vec<String>>,
     left: Left,
 }
 
@@ -41,6 +47,8 @@ pub struct Left {
     /// Keys that were changed here, and stay as they are.
     kept: Cell<u64>,
     failed: Cell<u64>,
+    /// Kinds of things that the source's access key may not read.
+    denied: Cell<u64>,
     /// What and why, of the first ones.
     named: RefCell<Vec<(String, String)>>,
 }
@@ -62,6 +70,7 @@ impl Left {
         add(&self.settings, other.settings.get());
         add(&self.kept, other.kept.get());
         add(&self.failed, other.failed.get());
+        add(&self.denied, other.denied.get());
         let mut named = self.named.borrow_mut();
         let room = MAX_NAMED - named.len();
         named.extend(other.named.borrow().iter().take(room).cloned());
@@ -70,7 +79,7 @@ impl Left {
     /// How an import ends that has left something out.
     pub fn failure(&self) -> Option<Failure> {
         let (settings, kept) = (self.settings.get(), self.kept.get());
-        let all = settings + kept + self.failed.get();
+        let all = settings + kept + self.failed.get() + self.denied.get();
         if all == 0 {
             return None;
         }
@@ -87,6 +96,10 @@ impl Left {
             (
                 self.failed.get(),
                 "the same command again copies what is missing",
+            ),
+            (
+                self.denied.get(),
+                "grant the missing permissions at the source, and run the same command again",
             ),
             (kept, "--overwrite copies over what was changed here, too"),
             (
@@ -125,6 +138,9 @@ impl Report {
             copied: Cell::default(),
             bytes: Cell::default(),
             present: Cell::default(),
+            updated: Cell::default(),
+            unreadable: RefCell::default(),
+            warnings: RefCell::default(),
             older_missing: Cell::default(),
             gone: Cell::default(),
             left: Left::default(),
@@ -150,6 +166,51 @@ impl Report {
     pub fn setting(&self, name: &str, why: impl Into<String>) {
         let what = format!("{} of bucket {}", name, self.bucket);
         self.left.add(&self.left.settings, what, why.into());
+    }
+
+    /// Something that may be missing, but does not fail the import. On standard error at once.
+    pub fn warning(&self, text: &str) {
+        let text = format!("{}: {text}", self.bucket);
+        self.bar.suspend(|| {
+            self.output.hint(
+                &text,
+                "grant that permission at the source, and run the same command again",
+            )
+        });
+        self.warnings.borrow_mut().push(text);
+    }
+
+    /// Something that the source's access key may not read. Unless it `is_required`, this is only a warning.
+    pub fn denied(&self, name: &str, why: String, is_required: bool) {
+        if is_required {
+            let what = format!("{name} of bucket {}", self.bucket);
+            self.left.add(&self.left.denied, what, why);
+        } else {
+            self.warning(&format!("{name} not copied: {why}"));
+        }
+    }
+
+    /// Counts a version whose attribute the source's access key may not read.
+    pub fn unreadable(&self, attribute: Attribute, key: &str) {
+        let (count, first) = &mut self.unreadable.borrow_mut()[attribute as usize];
+        if *count == 0 {
+            key.clone_into(first);
+        }
+        *count += 1;
+    }
+
+    /// Reports what `unreadable` has counted, in one line for each attribute.
+    pub fn name_unreadable(&self, is_required: impl Fn(Attribute) -> bool) {
+        for (attribute, (count, first)) in Attribute::ALL.into_iter().zip(self.unreadable.take()) {
+            if count > 0 {
+                let why = format!(
+                    "access denied for {}, such as {first}; the source's access key needs {}",
+                    versions(count),
+                    attribute.permission()
+                );
+                self.denied(attribute.name(), why, is_required(attribute));
+            }
+        }
     }
 
     /// A bucket (without a key), key or version that was not copied, on standard error at once.
@@ -190,7 +251,13 @@ impl Report {
             HumanBytes(self.bytes.get()),
             self.present.get(),
         );
+        let updated = if self.is_dry_run {
+            "of them to update"
+        } else {
+            "of them updated"
+        };
         for (count, what) in [
+            (&self.updated, updated),
             (&self.older_missing, "older ones no longer here"),
             (&self.gone, "deleted meanwhile"),
             (&self.left.kept, "changed here"),
@@ -218,6 +285,8 @@ impl Report {
             "copied": self.copied.get(),
             "bytes": self.bytes.get(),
             "present": self.present.get(),
+            "updated": self.updated.get(),
+            "warnings": *self.warnings.borrow(),
             "older_missing": self.older_missing.get(),
             "gone": self.gone.get(),
             "kept": self.left.kept.get(),

@@ -13,9 +13,14 @@
 //!
 //! Versions and object lock belong to the objects: they are copied even when settings are not.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use http::Method;
+use md5::{Digest, Md5};
 
+use super::listing::Listing;
+use super::policy;
 use super::report::Report;
 use super::transfer::{at_source, expect, is_passing};
 use crate::cli::client::body::Content;
@@ -90,6 +95,8 @@ pub struct Buckets<'a> {
     pub into: &'a str,
     pub is_dry_run: bool,
     pub with_settings: bool,
+    /// Of the keys that are copied.
+    pub prefix: &'a str,
 }
 
 pub struct Prepared {
@@ -98,14 +105,26 @@ pub struct Prepared {
     /// `false` only when nothing may be changed.
     pub exists: bool,
     lock: Option<Bytes>,
+    /// Also if the source's access key may not read the configuration of a bucket with versions.
+    pub may_have_lock: bool,
     /// To be restored after the last object.
     at_the_end: Versioning,
+}
+
+impl Prepared {
+    pub fn has_lock(&self) -> bool {
+        self.lock.is_some()
+    }
 }
 
 impl Buckets<'_> {
     /// Makes the bucket here ready for the first object.
     pub async fn prepare(&self, report: &Report) -> Result<Prepared, Failure> {
-        let wanted = match Versioning::read(self.source, self.from).await {
+        let (read, is_inferred) = match Versioning::read(self.source, self.from).await {
+            Err(failure) if is_denied(&failure) => (self.infer_versioning(report).await, true),
+            read => (read, false),
+        };
+        let mut wanted = match read {
             Ok(versioning) => versioning,
             // Some stores have no versions at all.
             Err(failure) if is_not_offered(&failure) => Versioning::Off,
@@ -116,11 +135,28 @@ impl Buckets<'_> {
             }
             Err(failure) => return Err(at_source(failure)),
         };
-        let lock = self.at_source(LOCK, report).await?;
+        let (lock, may_have_lock) = match get(self.source, self.from, LOCK.1).await {
+            // Object lock needs versioning.
+            Err(failure) if is_denied(&failure) && wanted == Versioning::Off && !is_inferred => {
+                (None, false)
+            }
+            Err(failure) if is_denied(&failure) => {
+                let why = "access denied; the source's access key needs s3:GetBucketObjectLockConfiguration";
+                report.denied("object lock", why.to_owned(), self.with_settings);
+                (None, true)
+            }
+            read => {
+                let lock = document_of(LOCK, read, report)?;
+                (lock.clone(), lock.is_some())
+            }
+        };
+        if is_inferred && lock.is_some() {
+            wanted = Versioning::Enabled;
+        }
         let here = match Versioning::read(self.here, self.into).await {
             Ok(versioning) => Some(versioning),
             Err(failure) if failure.code.as_deref() == Some("NoSuchBucket") => None,
-            Err(failure) if failure.exit == Exit::Denied && failure.fix.is_none() => {
+            Err(failure) if is_denied(&failure) => {
                 let what = format!("bucket {} belongs to somebody else here", self.into);
                 return Err(Failure::new(Exit::Denied, what).fix(self.other_name()));
             }
@@ -150,8 +186,54 @@ impl Buckets<'_> {
             source_has_versions: wanted != Versioning::Off,
             exists: here.is_some() || !self.is_dry_run,
             lock,
+            may_have_lock,
             at_the_end,
         })
+    }
+
+    /// For an access key without `s3:GetBucketVersioning`: lists until a version has an id. Suspended versioning looks like enabled.
+    async fn infer_versioning(&self, report: &Report) -> Result<Versioning, Failure> {
+        let listing = |has_versions| Listing {
+            client: self.source,
+            bucket: self.from,
+            prefix: self.prefix,
+            has_versions,
+        };
+        let mut keys = listing(true).keys();
+        let (versioning, evidence) = loop {
+            match keys.next().await {
+                Ok(Some(key)) => {
+                    if key
+                        .versions
+                        .iter()
+                        .any(|version| version.is_marker || !["", "null"].contains(&&*version.id))
+                    {
+                        break (
+                            Versioning::Enabled,
+                            "it has versions, so it is taken to be enabled",
+                        );
+                    }
+                }
+                Ok(None) => {
+                    break (
+                        Versioning::Off,
+                        "it has no versions, so it is taken to be off",
+                    );
+                }
+                Err(failure) if is_denied(&failure) => {
+                    // A key that may not list objects either fails here, before a bucket is created.
+                    listing(false).keys().next().await?;
+                    let why = "access denied; the source's access key needs s3:ListBucketVersions";
+                    report.denied("older versions", why.to_owned(), self.with_settings);
+                    return Ok(Versioning::Off);
+                }
+                Err(failure) => return Err(failure),
+            }
+        };
+        report.warning(&format!(
+            "the bucket's versioning cannot be read without s3:GetBucketVersioning; {evidence}"
+        ));
+        Ok(versioning)
     }
 
     async fn create(&self, versioning: Versioning, has_lock: bool) -> Result<(), Failure> {
@@ -160,8 +242,11 @@ impl Buckets<'_> {
             true => create.header("x-amz-bucket-object-lock-enabled", "true"),
             false => create,
         };
-        let created = self.here.send(create).await;
-        created.map_err(|failure| failure.fix(self.other_name()))?;
+        match self.here.send(create).await {
+            // The response to an earlier attempt was lost.
+            Err(failure) if failure.code.as_deref() == Some("BucketAlreadyOwnedByYou") => {}
+            created => drop(created.map_err(|failure| failure.fix(self.other_name()))?),
+        }
         match versioning {
             Versioning::Off => Ok(()),
             _ => Versioning::Enabled.write(self.here, self.into).await,
@@ -208,7 +293,10 @@ impl Buckets<'_> {
                     );
                     report.setting(POLICY.0, why);
                 }
-                Some(policy) => self.copy(POLICY, policy, report).await?,
+                Some(document) => {
+                    self.copy(POLICY, policy::standard(document), report)
+                        .await?
+                }
                 None => {}
             }
         }
@@ -280,15 +368,11 @@ impl Buckets<'_> {
 
     /// The document of a setting; `None` if it is not set.
     async fn at_source(&self, setting: Setting, report: &Report) -> Result<Option<Bytes>, Failure> {
-        match get(self.source, self.from, setting.1).await {
-            Ok(document) => Ok(Some(document).filter(|document| says_something(document))),
-            Err(failure) if failure.exit == Exit::NotFound || is_not_offered(&failure) => Ok(None),
-            Err(failure) if is_passing(&failure) => Err(at_source(failure)),
-            Err(failure) => {
-                report.setting(setting.0, format!("the source says: {}", failure.what));
-                Ok(None)
-            }
-        }
+        document_of(
+            setting,
+            get(self.source, self.from, setting.1).await,
+            report,
+        )
     }
 
     async fn copy(&self, setting: Setting, theirs: Bytes, report: &Report) -> Result<(), Failure> {
@@ -317,6 +401,23 @@ impl Buckets<'_> {
     }
 }
 
+/// What the source's response says of a setting. One that cannot be read is reported.
+fn document_of(
+    setting: Setting,
+    read: Result<Bytes, Failure>,
+    report: &Report,
+) -> Result<Option<Bytes>, Failure> {
+    match read {
+        Ok(document) => Ok(Some(document).filter(|document| says_something(document))),
+        Err(failure) if failure.exit == Exit::NotFound || is_not_offered(&failure) => Ok(None),
+        Err(failure) if is_passing(&failure) => Err(at_source(failure)),
+        Err(failure) => {
+            report.setting(setting.0, format!("the source says: {}", failure.what));
+            Ok(None)
+        }
+    }
+}
+
 async fn get(client: &Client, bucket: &str, resource: &str) -> Result<Bytes, Failure> {
     let call = Call::new(Method::GET).bucket(bucket).query(resource, "");
     Ok(client.send(call).await?.1)
@@ -328,20 +429,24 @@ async fn put(
     resource: &str,
     document: Bytes,
 ) -> Result<(), Failure> {
-    let content = Content::Bytes(document);
-    let checksum = content.crc64nvme().await;
-    let checksum = checksum.map_err(|cause| Failure::io("cannot read a setting", &cause))?;
-    let call = Call::new(Method::PUT)
-        .bucket(bucket)
-        .query(resource, "")
-        .header("x-amz-checksum-crc64nvme", checksum)
+    let call = Call::new(Method::PUT).bucket(bucket).query(resource, "");
+    client.send(with_document(call, document)).await.map(drop)
+}
+
+/// Adds a document as the body, with the checksum that S3 requires for it.
+pub fn with_document(call: Call, document: Bytes) -> Call {
+    call.header("content-md5", BASE64.encode(Md5::digest(&document)))
         .header("content-type", "application/xml")
-        .content(content, None);
-    client.send(call).await.map(|_| ())
+        .content(Content::Bytes(document), None)
+}
+
+/// The access key is valid, but lacks a permission.
+pub fn is_denied(failure: &Failure) -> bool {
+    failure.exit == Exit::Denied && failure.fix.is_none()
 }
 
 /// The store does not know such a call.
-fn is_not_offered(failure: &Failure) -> bool {
+pub fn is_not_offered(failure: &Failure) -> bool {
     let codes = [
         "NotImplemented",
         "MethodNotAllowed",
@@ -388,11 +493,9 @@ fn is_same(one: &[u8], other: &[u8]) -> bool {
             .sort_by_cached_key(|child| format!("{child:?}"));
         element
     }
-    let json = |text: &[u8]| serde_json::from_slice::<serde_json::Value>(text).ok();
     match (parsed(one), parsed(other)) {
         (Some(one), Some(other)) => sorted(one) == sorted(other),
-        // Policies.
-        (None, None) => json(one).is_some_and(|one| Some(one) == json(other)),
+        (None, None) => policy::is_same(one, other),
         _ => false,
     }
 }

@@ -104,7 +104,7 @@ impl Servers {
     pub fn connect(self) -> Result<(Client, Client), Failure> {
         Ok((
             Client::other(Side::Source, self.source)?,
-            Client::new(self.ours)?,
+            Client::new(self.ours)?.for_transfers()?,
         ))
     }
 }

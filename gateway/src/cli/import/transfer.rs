@@ -9,24 +9,21 @@
 //! * what is stored here was compared with the source before it became visible;
 //! * a write names the object that it replaces, so it never replaces one that somebody else has just written.
 
-use std::time::{Duration, SystemTime};
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use http_body_util::BodyExt;
+use http::{HeaderMap, HeaderName, Method};
 use md5::{Digest, Md5};
+use minikv_core::env::clock;
 use tokio::sync::Semaphore;
 
+use super::attributes::{Attributes, SourceAttributes};
 use super::headers;
 use super::listing::Version;
 use super::parts::{OpenUploads, parts_of};
-use crate::auth::canonical::encode;
 use crate::cli::client::body::{Content, Progress};
 use crate::cli::client::{Call, Client};
 use crate::cli::exit::{Exit, Failure};
 use crate::object::checksum::Algorithm;
-use crate::object::dates;
 use crate::object::etag::{unhex, unquoted};
 use crate::outbound::xml::Element;
 
@@ -37,10 +34,6 @@ const SMALL_PART: &str = "EntityTooSmall";
 /// Of one PUT.
 const MAX_PUT: u64 = 5 << 30;
 const MAX_TRIES: u32 = 5;
-/// A server that says nothing for so long has gone.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
-/// The slowest transfer that is waited for, in bytes a second.
-const SLOWEST: u64 = 64 << 10;
 
 /// What a write replaces.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -120,6 +113,7 @@ pub struct Transfer<'a> {
     pub permits: &'a Semaphore,
     pub uploads: &'a OpenUploads,
     pub progress: Progress,
+    pub attributes: SourceAttributes<'a>,
 }
 
 impl Transfer<'_> {
@@ -137,7 +131,7 @@ impl Transfer<'_> {
                 Current::Object { etag } => call.header("if-match", format!("\"{etag}\"")),
                 Current::Nothing => {
                     let look = Call::new(Method::HEAD).bucket(self.into).key(key);
-                    match within(ANSWER_TIMEOUT, self.here.send(look)).await {
+                    match self.here.send(look).await {
                         Err(failure) if failure.exit == Exit::NotFound => call,
                         Err(failure) => return Err(failure),
                         Ok(_) => {
@@ -147,7 +141,7 @@ impl Transfer<'_> {
                     }
                 }
             };
-            within(ANSWER_TIMEOUT, self.here.send(call)).await?;
+            self.here.send(call).await?;
             return Ok(Copied::Marker);
         }
         let mut seen = Seen {
@@ -188,31 +182,29 @@ impl Transfer<'_> {
         let call = self
             .read(Method::GET, place)
             .header("x-amz-checksum-mode", "ENABLED");
-        let answer = match within(ANSWER_TIMEOUT, self.source.open(call.clone())).await {
+        let (head, mut body) = match self.source.stream(call.clone()).await {
             Err(failure) if failure.exit == Exit::NotFound => {
                 return Ok(Tried::Copied(Copied::Gone));
             }
             answer => answer.map_err(at_source)?,
         };
-        let (head, mut body) = answer.into_parts();
-        let seen = Seen::of(&head.headers, place.version.size);
+        let seen = Seen::of(&head, place.version.size);
         if seen.is_in_parts() {
             return Ok(Tried::Changed(seen));
         }
-        let mut wanted = self.headers(place, &head.headers).await?;
-        let known = headers::checksum(&head.headers).filter(|(name, _)| is_known_checksum(name));
+        let mut wanted = self.headers(place, &head).await?;
+        let known = headers::checksum(&head).filter(|(name, _)| is_known_checksum(name));
         let has_checksum = known.is_some();
         wanted.extend(known);
         let of_etag = unhex::<16>(&seen.etag)
-            .filter(|_| way == Way::SameEtag && !headers::has_opaque_etag(&head.headers));
+            .filter(|_| way == Way::SameEtag && !headers::has_opaque_etag(&head));
         let md5 = match of_etag {
             None if !has_checksum => {
                 // An answer that nobody reads would be cut off meanwhile.
                 drop(body);
                 let same = call.header("if-match", format!("\"{}\"", seen.etag));
                 let md5 = self.md5(same.clone()).await?;
-                let again = within(ANSWER_TIMEOUT, self.source.open(same)).await;
-                body = again.map_err(at_source)?.into_body();
+                body = self.source.stream(same).await.map_err(at_source)?.1;
                 Some(md5)
             }
             of_etag => of_etag,
@@ -225,7 +217,7 @@ impl Transfer<'_> {
         let put = conditions(put, current)
             .copied(wanted)
             .content(content, Some(self.progress.clone()));
-        let (answer, _) = within(time_for(seen.bytes), self.here.send(put)).await?;
+        let (answer, _) = self.here.send(put).await?;
         Ok(Tried::Copied(Copied::Object {
             etag: etag_of(&answer),
             bytes: seen.bytes,
@@ -234,20 +226,12 @@ impl Transfer<'_> {
 
     /// The MD5 of what the source sends.
     pub async fn md5(&self, call: Call) -> Result<[u8; 16], Failure> {
-        let answer = within(ANSWER_TIMEOUT, self.source.open(call)).await;
-        let mut body = answer.map_err(at_source)?.into_body();
+        let (_, mut body) = self.source.stream(call).await.map_err(at_source)?;
         let mut digest = Md5::new();
-        loop {
-            let frame = async { Ok(body.frame().await) };
-            match within(ANSWER_TIMEOUT, frame).await? {
-                None => return Ok(digest.finalize().into()),
-                Some(Err(cause)) => return Err(at_source(self.source.broken(&cause))),
-                Some(Ok(frame)) => frame
-                    .data_ref()
-                    .into_iter()
-                    .for_each(|data| digest.update(data)),
-            }
+        while let Some(data) = self.source.read(&mut body).await.map_err(at_source)? {
+            digest.update(data);
         }
+        Ok(digest.finalize().into())
     }
 
     /// Headers of the write that stores an object with these headers.
@@ -256,36 +240,24 @@ impl Transfer<'_> {
         place: Place<'_>,
         source: &HeaderMap,
     ) -> Result<HeaderMap, Failure> {
-        let listed = place.version.modified_ms;
-        // The list is more exact, if it means the same moment.
-        let modified = headers::text(source, "last-modified").and_then(dates::parse_http_date);
-        let modified = match modified {
-            Some(seconds) if seconds != listed / 1_000 => seconds * 1_000,
-            _ => listed,
-        };
-        let mut wanted = headers::to_store(source, modified, now_ms());
-        if headers::text(source, "x-amz-tagging-count").is_some_and(|count| count != "0") {
-            let tags = HeaderValue::try_from(self.tags(place).await?);
-            let tags = tags.map_err(|_| Failure::new(Exit::Failure, "its tags are no text"))?;
-            wanted.insert("x-amz-tagging", tags);
-        }
+        let modified = headers::modified_ms(source, place.version.modified_ms);
+        let mut wanted = headers::to_store(source, modified);
+        self.attributes(place, source).await?.add_to(&mut wanted);
         Ok(wanted)
     }
 
-    /// As a query: `a=1&b=2`.
-    async fn tags(&self, place: Place<'_>) -> Result<String, Failure> {
-        let call = self.read(Method::GET, place).query("tagging", "");
-        let answer = within(ANSWER_TIMEOUT, self.source.send_xml(call)).await;
-        let answer = answer.map_err(|mut failure| {
-            failure.what = format!("its tags cannot be read: {}", failure.what);
-            at_source(failure)
-        })?;
-        let tags = answer.all("TagSet").flat_map(|set| set.all("Tag"));
-        let pairs = tags.map(|tag| {
-            let text = |name| encode(tag.text_of(name), false);
-            format!("{}={}", text("Key"), text("Value"))
-        });
-        Ok(pairs.collect::<Vec<_>>().join("&"))
+    /// Tags and lock of the version with these headers.
+    pub async fn attributes(
+        &self,
+        place: Place<'_>,
+        source: &HeaderMap,
+    ) -> Result<Attributes, Failure> {
+        let call = |method| self.read(method, place);
+        Box::pin(
+            self.attributes
+                .read(place.key, call, source, clock::wall_ms()),
+        )
+        .await
     }
 }
 
@@ -313,7 +285,9 @@ pub fn is_passing(failure: &Failure) -> bool {
     // Ours says RequestTimeout when the source has stopped in the middle.
     let codes = ["RequestTimeout", "InternalError"];
     let code = failure.code.as_deref();
-    failure.exit == Exit::Unavailable || code.is_some_and(|code| codes.contains(&code))
+    failure.exit == Exit::Unavailable
+        || failure.retry.is_some()
+        || code.is_some_and(|code| codes.contains(&code))
 }
 
 /// Says which of the two servers it was.
@@ -329,23 +303,4 @@ pub fn expect(answer: &Element, name: &str) -> Result<(), Failure> {
     }
     let what = format!("the answer is no <{name}> but <{}>", answer.name);
     Err(Failure::new(Exit::Failure, what).fix("is it the address of an S3 server?"))
-}
-
-pub fn time_for(bytes: u64) -> Duration {
-    ANSWER_TIMEOUT + Duration::from_secs(bytes / SLOWEST)
-}
-
-pub async fn within<T>(
-    time: Duration,
-    work: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
-    tokio::time::timeout(time, work).await.unwrap_or_else(|_| {
-        let what = format!("no answer for {} seconds", time.as_secs());
-        Err(Failure::new(Exit::Unavailable, what))
-    })
-}
-
-pub fn now_ms() -> u64 {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    now.unwrap_or_default().as_millis() as u64
 }

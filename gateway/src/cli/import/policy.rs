@@ -1,0 +1,86 @@
+//! Bucket policies as other stores return them. Pure.
+//!
+//! MinIO does not return the document that was put. It writes `ID` for `Id`, turns single values into lists, and lists actions and
+//! resources in another order each time.
+
+use bytes::Bytes;
+use serde_json::{Map, Value, json};
+
+/// The policy with AWS's spelling of `Id`. Any other document is returned unchanged.
+pub fn standard(document: Bytes) -> Bytes {
+    let Ok(Value::Object(mut policy)) = serde_json::from_slice(&document) else {
+        return document;
+    };
+    let Some(id) = policy.remove("ID") else {
+        return document;
+    };
+    if id != "" {
+        policy.entry("Id").or_insert(id);
+    }
+    Value::Object(policy).to_string().into()
+}
+
+/// Whether both are JSON and mean the same.
+pub fn is_same(one: &[u8], other: &[u8]) -> bool {
+    let read = |text: &[u8]| serde_json::from_slice(text).ok().map(normalized);
+    read(one).is_some_and(|one| Some(one) == read(other))
+}
+
+/// No list in a policy has an order, and a single value equals a list of it.
+fn normalized(value: Value) -> Value {
+    match value {
+        Value::Array(items) => {
+            let mut items: Vec<Value> = items.into_iter().map(normalized).collect();
+            items.sort_by_cached_key(Value::to_string);
+            items.dedup();
+            match <[Value; 1]>::try_from(items) {
+                Ok([only]) => only,
+                Err(items) => Value::Array(items),
+            }
+        }
+        Value::Object(fields) => {
+            let mut fields: Vec<_> = fields.into_iter().filter_map(field).collect();
+            fields.sort_by(|one, other| one.0.cmp(&other.0));
+            Value::Object(Map::from_iter(fields))
+        }
+        Value::Bool(_) | Value::Number(_) => Value::String(value.to_string()),
+        other => other,
+    }
+}
+
+/// `None`: the field says nothing.
+fn field((name, value): (String, Value)) -> Option<(String, Value)> {
+    let value = normalized(value);
+    match name.as_str() {
+        "ID" | "Id" | "Sid" if value == "" => None,
+        "Condition" if value == json!({}) => None,
+        "ID" => Some(("Id".to_owned(), value)),
+        "Principal" | "NotPrincipal" if value == "*" => Some((name, json!({ "AWS": "*" }))),
+        _ => Some((name, value)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn policy_equals_the_form_in_which_minio_returns_it() {
+        let put = r#"{"Id":"x","Statement":{"Effect":"Allow","Principal":"*","Action":["s3:PutObject","s3:GetObject"],
+            "Resource":"arn:aws:s3:::b/*","Condition":{"Bool":{"aws:SecureTransport":true}}}}"#;
+        let returned = r#"{"ID":"x","Statement":[{"Sid":"","Effect":"Allow","Principal":{"AWS":["*"]},"Action":["s3:GetObject","s3:PutObject"],
+            "Resource":["arn:aws:s3:::b/*"],"Condition":{"Bool":{"aws:SecureTransport":["true"]}}}]}"#;
+        assert!(is_same(put.as_bytes(), returned.as_bytes()));
+        for (old, new) in [
+            ("Allow", "Deny"),
+            ("PutObject", "DeleteObject"),
+            ("b/*", "B/*"),
+            ("true", "false"),
+        ] {
+            assert!(
+                !is_same(put.as_bytes(), returned.replace(old, new).as_bytes()),
+                "{new}"
+            );
+        }
+    }
+}
