@@ -34,7 +34,7 @@ clients=("$@")
 if [ ${#clients[@]} -eq 0 ]; then
   clients=(aws-cli boto3 rclone mc grpcio)
   [ $full = no ] || clients+=(aws-cli-v2 s3cmd minio-py s5cmd aws-sdk-js minio-js aws-sdk-rust object_store opendal restic)
-  [ $full = no ] || clients+=(django-storages chdb tus docker-registry aptly from-minio) # applications, and a move
+  [ $full = no ] || clients+=(django-storages chdb tus docker-registry aptly from-minio to-minio) # applications, a move, and replication
 fi
 case ${SCHEME:-both} in
   both) schemes=(http https) ;;

@@ -3,7 +3,7 @@
 //! ```text
 //!   x-amz-meta-minikv-replica: 0f3a…(store)-7(bucket)-00000000002a1000(revision)-9c41…(for this key)
 //! ```
-//! Every S3 store keeps metadata, so it can be asked what it has already.
+//! Every S3 store keeps metadata, so it can be asked what it has already. If the metadata has no room for the mark, it is a tag instead.
 //!
 //! Always true:
 //! * of two marks with the same source on one key, the one with the higher revision is newer;
@@ -15,6 +15,7 @@ use sha2::{Digest, Sha256};
 
 use super::etag::hex;
 use super::metadata::UserMetadata;
+use super::tags::Tags;
 
 /// Without `x-amz-meta-`.
 pub const NAME: &str = "minikv-replica";
@@ -61,6 +62,12 @@ fn whole<'a>(mark: &'a str, bucket: &str, key: &str) -> Option<&'a str> {
 /// Whether an object came here by replication, from wherever.
 pub fn is_replica(metadata: &UserMetadata, bucket: &str, key: &str) -> bool {
     let mut marks = metadata.iter().filter(|(name, _)| *name == NAME);
+    marks.any(|(_, mark)| whole(mark, bucket, key).is_some())
+}
+
+/// Whether an object came here by replication, with its mark as a tag.
+pub fn is_tagged_replica(tags: &Tags, bucket: &str, key: &str) -> bool {
+    let mut marks = tags.iter().filter(|(name, _)| *name == NAME);
     marks.any(|(_, mark)| whole(mark, bucket, key).is_some())
 }
 

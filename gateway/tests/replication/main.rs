@@ -8,6 +8,8 @@
 
 #[path = "../process/mod.rs"]
 mod process;
+#[path = "../import/relay.rs"]
+mod relay;
 #[path = "../process/signed.rs"]
 mod signed;
 
@@ -15,6 +17,7 @@ mod existing;
 mod manual;
 mod rules;
 mod side;
+mod sites;
 
 use std::time::{Duration, Instant};
 
@@ -275,9 +278,18 @@ fn an_object_that_is_refused_for_good_holds_up_no_other() {
     let pair = Pair::start();
     let (here, there) = (&pair.here, &pair.there);
     here.put("/photos?replication", &everything("away"));
-    // There is no room for the mark of a replica.
+    // Neither metadata nor tags have room for the mark of a replica.
+    let tags: Vec<String> = (0..10).map(|number| format!("{number}=x")).collect();
     let full = "x".repeat(2_040);
-    let (status, said) = here.send("PUT", "/photos/full", &[("x-amz-meta-full", &full)], b"x");
+    let (status, said) = here.send(
+        "PUT",
+        "/photos/full",
+        &[
+            ("x-amz-meta-full", &full),
+            ("x-amz-tagging", &tags.join("&")),
+        ],
+        b"x",
+    );
     assert_eq!(status, 200, "{said}");
     here.put("/photos/fine", "x");
     until("the other one is there", || {

@@ -10,6 +10,9 @@ use tempfile::TempDir;
 use super::process::{Server, fails, http_whole, ok};
 use super::signed::Key;
 
+/// A site that is down is reported after a second.
+const FEW_ATTEMPTS: (&str, &str) = ("MINIKV_OUTBOUND_ATTEMPTS", "3");
+
 /// Tries until it succeeds, or says after two minutes what was there instead: a site that was away is tried once a minute.
 pub fn until<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
     let end = Instant::now() + Duration::from_secs(120);
@@ -35,9 +38,15 @@ pub struct Side {
 impl Side {
     /// With a bucket `photos` that has versions.
     pub fn start() -> Side {
+        Side::start_with(&[])
+    }
+
+    /// The same, with these variables.
+    pub fn start_with(variables: &[(&str, &str)]) -> Side {
+        let variables = [variables, &[FEW_ATTEMPTS]].concat();
         let home = tempfile::tempdir().unwrap();
         let address = format!("127.0.0.1:{}", free_port());
-        let server = Server::start(home.path(), &["--s3-addr", &address]);
+        let server = Server::start_with(home.path(), &["--s3-addr", &address], &variables).unwrap();
         let side = Side {
             root: Key::of_root(home.path()),
             address,
@@ -67,28 +76,39 @@ impl Side {
 
     /// At the address that it had.
     pub fn start_again(&mut self) {
-        let server = Server::start(self.home.path(), &["--s3-addr", &self.address]);
+        let server = Server::start_with(
+            self.home.path(),
+            &["--s3-addr", &self.address],
+            &[FEW_ATTEMPTS],
+        )
+        .unwrap();
         self.server = Some(server);
     }
 
     /// Defines another side as a site.
     pub fn know(&self, name: &str, other: &Side) {
+        self.define(name, &format!("http://{}", other.address), other, &[]);
+        self.run(&["site", "test", name]);
+    }
+
+    /// Defines a site with the keys of another side.
+    pub fn define(&self, name: &str, endpoint: &str, other: &Side, more: &[&str]) {
         let secret = self.home.path().join(format!("{name}.secret"));
         std::fs::write(&secret, &other.root.secret_key).unwrap();
-        let endpoint = format!("http://{}", other.address);
-        let key = &other.root.access_key;
-        let secret = secret.to_str().unwrap();
-        let add = [
-            "site",
-            "add",
-            name,
-            "--endpoint",
-            &endpoint,
+        let keys = [
             "--access-key",
-            key,
+            &other.root.access_key,
+            "--secret-key-file",
+            secret.to_str().unwrap(),
         ];
-        self.run(&[&add[..], &["--secret-key-file", secret]].concat());
-        self.run(&["site", "test", name]);
+        self.run(
+            &[
+                &["site", "add", name, "--endpoint", endpoint],
+                &keys[..],
+                more,
+            ]
+            .concat(),
+        );
     }
 
     pub fn run(&self, args: &[&str]) -> String {

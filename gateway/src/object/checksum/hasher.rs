@@ -10,7 +10,7 @@ use xxhash_rust::xxh64::Xxh64;
 
 use super::{Algorithm, Checksum, ChecksumError, Claims};
 
-pub(super) enum Running {
+pub enum Running {
     /// With the length of its value.
     Crc(crc_fast::Digest, usize),
     Md5(Md5),

@@ -19,8 +19,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 pub use claims::{ChecksumError, Claims};
 use crc_fast::CrcAlgorithm;
-use hasher::Running;
-pub use hasher::{Digests, Hasher};
+pub use hasher::{Digests, Hasher, Running};
 pub use lanes::{Lane, hash_together};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

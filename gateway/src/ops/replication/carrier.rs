@@ -16,6 +16,7 @@ use super::report::{FailedVersion, Report};
 use super::send::{Cause, Source};
 use crate::object::dates::rfc3339;
 use crate::object::lock::{hold_name, mode_name};
+use crate::object::replica;
 use crate::object::replication::{Replication, Rule, rule_for};
 use crate::object::tags::Tags;
 use crate::ops::{GetObject, VersionName, VersionRef, get_object_tagging, head_object};
@@ -23,6 +24,7 @@ use crate::outbound::client::SendError;
 use crate::outbound::lane::Receiver;
 use crate::outbound::store::Ask;
 use crate::outbound::xml::escaped;
+use crate::tenancy::identity::change::ChangeError;
 
 /// How often changes were tried that the other side has refused.
 pub type Tries = BTreeMap<(GroupId, FeedPosition), u32>;
@@ -49,6 +51,15 @@ pub fn hides(rules: &[Rule], key: &[u8], cause: Cause<'_>) -> bool {
 impl Receiver for Link {
     async fn refresh(&self) -> Result<bool, KvError> {
         let kv = self.ctx.outbound().kv();
+        // The runner ends a link whose tenant is no longer allowed. Until then, changes are neither sent nor skipped.
+        let allowed = self
+            .ctx
+            .outbound()
+            .check_site_tenant(&self.to.site, self.bucket.tenant);
+        allowed.await.map_err(|error| match error {
+            ChangeError::Kv(error) => error,
+            denied => KvError::Unavailable(denied.to_string()),
+        })?;
         let bucket = kv.bucket(&self.bucket.name).await?;
         let bucket = bucket.filter(|bucket| bucket.id == self.bucket.id);
         let rules = match bucket.map(|bucket| Replication::of_settings(&bucket.settings)) {
@@ -198,7 +209,8 @@ impl Link {
 
     /// Makes a delete marker.
     pub async fn hide(&self, key: &str) -> Result<bool, CarryError> {
-        self.ask(Ask::key(Method::DELETE, &self.to.bucket, key))
+        // Each DELETE makes another marker.
+        self.ask(Ask::key(Method::DELETE, &self.to.bucket, key).once())
             .await?;
         Ok(true)
     }
@@ -210,18 +222,20 @@ impl Link {
             version: Some(source.version.to_owned()),
         };
         let (tags, _) = get_object_tagging(&self.ctx, &self.reader(), named).await?;
-        let Some(id) = self.id_there(source.key, source.revision).await? else {
+        let Some(found) = self.replica_of(source.key, source.revision).await? else {
             return Ok(false);
         };
         let ask = |method| {
             let ask = Ask::key(method, &self.to.bucket, source.key).query("tagging", "");
-            ask.query("versionId", &id)
+            ask.query("versionId", &found.id)
         };
         let tag = |(key, value): (&str, &str)| {
             let (key, value) = (escaped(key), escaped(value));
             format!("<Tag><Key>{key}</Key><Value>{value}</Value></Tag>")
         };
-        let set: String = tags.iter().map(tag).collect();
+        let mark = found.mark_tag.as_deref().map(|mark| (replica::NAME, mark));
+        let own = tags.iter().filter(|(name, _)| *name != replica::NAME);
+        let set: String = own.chain(mark).map(tag).collect();
         self.ask(match set.is_empty() {
             true => ask(Method::DELETE),
             false => ask(Method::PUT).xml(format!("<Tagging><TagSet>{set}</TagSet></Tagging>")),
@@ -241,12 +255,12 @@ impl Link {
             ..GetObject::default()
         };
         let lock = head_object(&self.ctx, &self.reader(), asked).await?.lock;
-        let Some(id) = self.id_there(source.key, source.revision).await? else {
+        let Some(found) = self.replica_of(source.key, source.revision).await? else {
             return Ok(false);
         };
         let ask = |what| {
             let ask = Ask::key(Method::PUT, &self.to.bucket, source.key).query(what, "");
-            ask.query("versionId", &id)
+            ask.query("versionId", &found.id)
         };
         let lasts = |until_ms: u64| until_ms > self.ctx.now_ms();
         if let Some(retention) = lock.retention.filter(|retention| lasts(retention.until_ms)) {

@@ -5,6 +5,7 @@ use http::StatusCode;
 use crate::object::encryption::EncryptionError;
 use crate::ops::OpError;
 use crate::outbound::client::SendError;
+use crate::outbound::retry::Transient;
 use crate::outbound::store::StoreError;
 
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +54,16 @@ impl CarryError {
         }
     }
 
+    pub fn transient(&self) -> Option<Transient> {
+        match self {
+            CarryError::Store(error) => error.transient(),
+            CarryError::Here(_) => self
+                .most_tries()
+                .is_none()
+                .then_some(Transient::Unreachable),
+        }
+    }
+
     /// Whether there is nothing to carry any more.
     pub fn is_gone(&self) -> bool {
         matches!(
@@ -79,7 +90,7 @@ impl CarryError {
 fn of_refusal(status: StatusCode, code: &str) -> Option<u32> {
     match status.as_u16() {
         _ if OF_SITE.contains(&code) => None,
-        408 | 429 | 502..=599 => None,
+        300..=399 | 408 | 429 | 502..=599 => None,
         500 | 401 | 403 => Some(MANY_TRIES),
         _ => Some(FEW_TRIES),
     }

@@ -1,5 +1,6 @@
 //! A bucket here, and the bucket over there that gets its versions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -39,6 +40,8 @@ pub struct Link {
     pub(super) tries: Mutex<Tries>,
     rules: RwLock<Arc<Vec<Rule>>>,
     takes_locks: OnceCell<bool>,
+    /// Storage classes that the destination does not have.
+    pub(super) rejected_classes: Mutex<BTreeSet<String>>,
     /// Versions of one key go one after the other.
     turns: Vec<tokio::sync::Mutex<()>>,
     /// Existing objects are looked at now, because somebody has asked for it (true) or a rule wants it (false).
@@ -67,6 +70,7 @@ impl Link {
             tries: Mutex::default(),
             rules: RwLock::default(),
             takes_locks: OnceCell::new(),
+            rejected_classes: Mutex::default(),
             turns: (0..TURNS).map(|_| tokio::sync::Mutex::default()).collect(),
             resyncs: Mutex::default(),
             has_missed: AtomicBool::new(false),
@@ -107,7 +111,7 @@ impl Link {
     }
 
     pub async fn ask(&self, ask: Ask) -> Result<Answer, StoreError> {
-        self.store.ask(ask, self.ctx.now()).await
+        Box::pin(self.store.ask(ask)).await
     }
 
     /// Nobody else carries versions of this key meanwhile.
@@ -126,6 +130,9 @@ impl Link {
             let is_refused = error
                 .status()
                 .is_some_and(|status| status.is_client_error());
+            if error.code() == "AccessDenied" {
+                tracing::warn!(bucket = %self.bucket.name, to = %self.to.site, "retention and legal holds are not replicated: the site's access key lacks s3:GetBucketObjectLockConfiguration");
+            }
             let error = CarryError::from(error);
             // Not all stores have this call, or let everybody ask.
             match is_refused && error.most_tries().is_some() {

@@ -216,10 +216,18 @@ impl Link {
             let sent = match version.is_marker {
                 true if !hides(&self.rules(), key.as_bytes(), cause) => return Ok(false),
                 true => self.hide(key).await,
+                // The failed attempt may have stored it.
+                false if tried > 1 && self.there(key).await?.newest >= Some(version.revision) => {
+                    Ok(true)
+                }
                 false => self.send(source, cause).await,
             };
             let error = match sent {
                 Err(error) if error.is_gone() || error.needs_client() => return Ok(false),
+                // `bring_up` counts the markers at the destination before it tries again.
+                Err(error) if version.is_marker && error.transient().is_some() => {
+                    return Err(error);
+                }
                 Err(error) if error.most_tries().is_some() => error,
                 done => return done,
             };

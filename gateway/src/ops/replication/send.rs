@@ -7,29 +7,31 @@
 //! ```
 //! Always true:
 //! * bytes go through without being held in memory. Encrypted and compressed ones leave as plain content, over the connection of the site;
-//! * the other side checks what arrives against the checksum that was made when the version was written here;
+//! * the other side checks what arrives against the checksum that was made when the version was written here. If it lacks that
+//!   algorithm, it checks the MD5 of each part;
 //! * an upload that fails leaves no parts.
 
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
-use minikv_core::env::clock;
 use minikv_core::kv::{KeyChange, KvError, Revision};
 use parking_lot::Mutex;
 
 use super::failure::CarryError;
 use super::headers::Sent;
 use super::link::Link;
-use crate::object::checksum::{Checksum, Kind};
+use crate::object::checksum::{Algorithm, Checksum, Kind, Running};
 use crate::object::etag::unquoted;
 use crate::object::get_plan::AskedRange;
+use crate::object::replica::is_tagged_replica;
 use crate::object::replication::{Rule, rule_for};
 use crate::ops::head_object::{FoundObject, find, permit};
 use crate::ops::version::{parts_of, tags_of};
@@ -44,8 +46,8 @@ const LARGEST_PUT: u64 = 64 << 20;
 const OWN_PART: u64 = 16 << 20;
 /// Parts of one version that are on their way at the same time.
 const AT_ONCE: usize = 4;
-const PART_TRIES: u32 = 3;
-const PART_PAUSE: Duration = Duration::from_millis(500);
+/// S3's limit for one object.
+const MAX_TAGS: usize = 10;
 
 /// A version here.
 #[derive(Clone, Copy, Debug)]
@@ -110,6 +112,8 @@ struct Upload<'a> {
     cut: &'a Cut,
     /// Of the object, in bytes.
     size: u64,
+    /// The object's checksum, if the upload was created with its algorithm. Every part then needs a checksum, too.
+    checksum: Option<&'a Checksum>,
 }
 
 /// The bytes of a part, counted from 1.
@@ -170,6 +174,9 @@ impl Link {
             return Ok(false);
         }
         let tags = tags_of(&access.bucket, &version)?;
+        if is_tagged_replica(&tags, &self.bucket.name, source.key) {
+            return Ok(false);
+        }
         let rules = self.rules();
         let rules = rules.iter().filter(|rule| cause.counts(rule));
         let Some(rule) = rule_for(rules, source.key.as_bytes(), &tags) else {
@@ -181,21 +188,43 @@ impl Link {
         };
         let bucket = &self.to.bucket;
         let mark = self.origin.mark(source.revision, bucket, source.key);
-        let sent = Sent {
+        let class = rule
+            .storage_class
+            .as_deref()
+            .or(head.record.labels.special_class());
+        let mut sent = Sent {
             record: &head.record,
             tags: &tags,
             lock,
-            storage_class: rule.storage_class.as_deref(),
+            storage_class: class.filter(|class| !self.rejected_classes.lock().contains(*class)),
             mark: &mark,
+            is_mark_a_tag: false,
         };
-        let headers = sent.headers(self.ctx.now_ms());
         let parts = parts_of(&access.bucket, &version).await?;
         let parts = parts.iter().map(|part| part.number).collect();
-        match Cut::of(parts, head.size, head.record.checksum.as_ref()) {
-            None => self.put(source, &head, headers).await?,
-            Some(cut) => self.upload(source, &head, headers, &cut).await?,
+        let cut = Cut::of(parts, head.size, head.record.checksum.as_ref());
+        loop {
+            let headers = sent.headers(self.ctx.now_ms());
+            let done = match &cut {
+                None => self.put(source, &head, headers).await,
+                Some(cut) => self.upload(source, &head, headers, cut).await,
+            };
+            let Err(CarryError::Store(error)) = &done else {
+                return done.map(|()| true);
+            };
+            match (error.code(), sent.storage_class) {
+                ("MetadataTooLarge", _) if !sent.is_mark_a_tag && tags.len() < MAX_TAGS => {
+                    sent.is_mark_a_tag = true
+                }
+                ("InvalidStorageClass", Some(class)) => {
+                    if self.rejected_classes.lock().insert(class.to_owned()) {
+                        tracing::warn!(bucket = %self.bucket.name, to = %self.to.site, class, "the site rejects this storage class; replicas get its default class");
+                    }
+                    sent.storage_class = None;
+                }
+                _ => return done.map(|()| true),
+            }
         }
-        Ok(true)
     }
 
     async fn put(
@@ -221,33 +250,55 @@ impl Link {
         cut: &Cut,
     ) -> Result<(), CarryError> {
         let ask = |method| Ask::key(method, &self.to.bucket, source.key);
-        let mut begin = ask(Method::POST).query("uploads", "").headers(headers);
-        if let Some(sum) = &head.record.checksum {
-            begin = begin
-                .header("x-amz-checksum-algorithm", sum.algorithm.name())
-                .header("x-amz-checksum-type", sum.kind.name());
+        let create = |checksum: Option<&Checksum>| {
+            let create = ask(Method::POST)
+                .query("uploads", "")
+                .headers(headers.clone());
+            self.ask(match checksum {
+                None => create,
+                Some(sum) => create
+                    .header("x-amz-checksum-algorithm", sum.algorithm.name())
+                    .header("x-amz-checksum-type", sum.kind.name()),
+            })
+        };
+        let mut checksum = head.record.checksum.as_ref();
+        let mut created = create(checksum).await;
+        // Not every store has every algorithm.
+        let unsupported = [
+            "InvalidArgument",
+            "InvalidRequest",
+            "InvalidRequestParameter",
+            "NotImplemented",
+        ];
+        if checksum.is_some()
+            && created
+                .as_ref()
+                .is_err_and(|error| unsupported.contains(&error.code()))
+        {
+            checksum = None;
+            created = create(None).await;
         }
-        let begun = self.ask(begin).await?.xml();
+        let created = created?.xml();
         let upload = Upload {
             source,
-            id: begun.text_of("UploadId"),
+            id: created.text_of("UploadId"),
             cut,
             size: head.size,
+            checksum,
         };
-        let done = self.send_parts(upload, head.record.checksum.as_ref()).await;
-        if done.is_err() {
-            // The failure itself is told. Stores remove old uploads, if they are told to.
-            let abort = ask(Method::DELETE).query("uploadId", upload.id);
-            let _ = self.ask(abort).await;
+        let done = self.send_parts(upload).await;
+        if done.is_err()
+            && let Err(error) = self
+                .ask(ask(Method::DELETE).query("uploadId", upload.id))
+                .await
+            && !error.is_missing()
+        {
+            tracing::warn!(to = %self.to.site, key = source.key, %error, "a failed multipart upload could not be aborted at the site");
         }
         done
     }
 
-    async fn send_parts(
-        &self,
-        upload: Upload<'_>,
-        checksum: Option<&Checksum>,
-    ) -> Result<(), CarryError> {
+    async fn send_parts(&self, upload: Upload<'_>) -> Result<(), CarryError> {
         let mut parts: Vec<BoxFuture<'_, Result<String, CarryError>>> = Vec::new();
         for number in &upload.cut.numbers {
             parts.push(Box::pin(self.part(upload, *number)));
@@ -260,7 +311,7 @@ impl Link {
         let mut end = Ask::key(Method::POST, &self.to.bucket, upload.source.key)
             .query("uploadId", upload.id)
             .xml(list);
-        if let Some(sum) = checksum {
+        if let Some(sum) = upload.checksum {
             end = end
                 .header(sum.algorithm.header(), &sum.text())
                 .header("x-amz-checksum-type", sum.kind.name());
@@ -271,16 +322,37 @@ impl Link {
 
     /// Sends a part, and returns its line for the list of parts.
     async fn part(&self, upload: Upload<'_>, number: u32) -> Result<String, CarryError> {
-        let mut tried = 0;
+        let mut backoff = self.store.policy().backoff();
         loop {
-            tried += 1;
-            match self.try_part(upload, number).await {
-                Err(error) if error.most_tries().is_none() && tried < PART_TRIES => {
-                    clock::sleep(PART_PAUSE * tried).await;
-                }
-                done => return done,
+            let done = self.try_part(upload, number).await;
+            match done.as_ref().err().and_then(CarryError::transient) {
+                Some(cause) if backoff.retry(cause).await => {}
+                _ => return done,
             }
         }
+    }
+
+    /// Reads a part for its checksum alone, which must be known before the part is sent.
+    async fn checksum_of(
+        &self,
+        content: Content,
+        algorithm: Algorithm,
+        key: &str,
+    ) -> Result<Vec<u8>, CarryError> {
+        let mut running = Running::new(algorithm);
+        match content {
+            Content::Bytes(bytes) => running.update(&bytes),
+            Content::Stream {
+                first, mut rest, ..
+            } => {
+                running.update(&first);
+                let failed = |error| OpError::reading(error, self.own_name(), key);
+                while let Some(bytes) = rest.try_next().await.map_err(failed)? {
+                    running.update(&bytes);
+                }
+            }
+        }
+        Ok(running.finish())
     }
 
     async fn try_part(&self, upload: Upload<'_>, number: u32) -> Result<String, CarryError> {
@@ -293,15 +365,27 @@ impl Link {
                 asked.range = Some(AskedRange::FromTo(bytes.start, bytes.end - 1));
             }
         }
-        let found = get_object(&self.ctx, &self.reader(), asked).await?;
+        let reader = self.reader();
+        let mut found = get_object(&self.ctx, &reader, asked.clone()).await?;
+        let algorithm = upload.checksum.map_or(Algorithm::Md5, |sum| sum.algorithm);
+        let text = match found.head.part_checksum.take() {
+            Some(sum) if sum.algorithm == algorithm => sum.text(),
+            _ => {
+                let sum = self.checksum_of(found.content, algorithm, key).await?;
+                found = get_object(&self.ctx, &reader, asked).await?;
+                BASE64.encode(sum)
+            }
+        };
         let mut ask = Ask::key(Method::PUT, &self.to.bucket, key)
             .query("partNumber", &number.to_string())
             .query("uploadId", upload.id);
         let mut line = format!("<Part><PartNumber>{number}</PartNumber>");
-        if let Some(sum) = &found.head.part_checksum {
-            let (name, text) = (sum.algorithm.name(), sum.text());
-            ask = ask.header(sum.algorithm.header(), &text);
+        if upload.checksum.is_some() {
+            let name = algorithm.name();
+            ask = ask.header(algorithm.header(), &text);
             line.push_str(&format!("<Checksum{name}>{text}</Checksum{name}>"));
+        } else {
+            ask = ask.header("content-md5", &text);
         }
         let answer = self.stream(ask, found.content, key).await?;
         let etag = unquoted(answer.header("etag").unwrap_or_default());

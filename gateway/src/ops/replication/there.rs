@@ -10,12 +10,14 @@ use http::Method;
 use minikv_core::kv::Revision;
 
 use super::link::Link;
-use crate::object::replica;
+use crate::object::{metadata, replica};
 use crate::outbound::store::{Answer, Ask, StoreError};
 use crate::outbound::xml::{Element, url_decoded};
 
 /// Versions of others are looked at until one of ours is found, but not for ever.
 const MOST_HEADS: usize = 100;
+/// More than a mark takes up as a header.
+const MARK_BYTES: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct There {
@@ -31,13 +33,21 @@ enum Listed {
     Version(String),
 }
 
+/// A version at the destination that came from here.
+pub struct Replica {
+    pub id: String,
+    revision: Revision,
+    /// Its mark, if that is a tag because the metadata had no room for it.
+    pub mark_tag: Option<String>,
+}
+
 impl Link {
     pub async fn there(&self, key: &str) -> Result<There, StoreError> {
         match self.head(key, None).await {
             Ok(answer) => {
-                if let Some(newest) = self.revision_of(&answer, key) {
+                if let Some(newest) = self.identify(&answer, key).await? {
                     return Ok(There {
-                        newest: Some(newest),
+                        newest: Some(newest.revision),
                         markers: 0,
                     });
                 }
@@ -54,7 +64,10 @@ impl Link {
                 Listed::Version(id) => {
                     heads += 1;
                     let answer = self.head(key, Some(&id)).await?;
-                    there.newest = self.revision_of(&answer, key);
+                    there.newest = self
+                        .identify(&answer, key)
+                        .await?
+                        .map(|found| found.revision);
                     if there.newest.is_some() {
                         break;
                     }
@@ -64,15 +77,18 @@ impl Link {
         Ok(there)
     }
 
-    /// The id over there of a version that came from here.
-    pub async fn id_there(
+    /// The replica of a version.
+    pub async fn replica_of(
         &self,
         key: &str,
         revision: Revision,
-    ) -> Result<Option<String>, StoreError> {
+    ) -> Result<Option<Replica>, StoreError> {
         match self.head(key, None).await {
-            Ok(answer) if self.revision_of(&answer, key) == Some(revision) => {
-                return Ok(answer.header("x-amz-version-id").map(str::to_owned));
+            Ok(answer) => {
+                let found = self.identify(&answer, key).await?;
+                if let Some(found) = found.filter(|found| found.revision == revision) {
+                    return Ok(Some(found));
+                }
             }
             Err(error) if !error.is_missing() && !is_hidden(&error) => return Err(error),
             _ => {}
@@ -84,9 +100,11 @@ impl Link {
         });
         for id in versions.take(MOST_HEADS) {
             let answer = self.head(key, Some(&id)).await?;
-            match self.revision_of(&answer, key) {
-                Some(found) if found == revision => return Ok(Some(id)),
-                Some(older) if older < revision => return Ok(None),
+            match self.identify(&answer, key).await? {
+                Some(found) if found.revision == revision => {
+                    return Ok(Some(Replica { id, ..found }));
+                }
+                Some(older) if older.revision < revision => return Ok(None),
                 _ => {}
             }
         }
@@ -102,9 +120,35 @@ impl Link {
         .await
     }
 
-    fn revision_of(&self, answer: &Answer, key: &str) -> Option<Revision> {
-        let mark = answer.header(replica::HEADER)?;
-        self.origin.revision(mark, &self.to.bucket, key)
+    /// Reads the mark of the version that responded to a HEAD. `None`: it did not come from here.
+    async fn identify(&self, head: &Answer, key: &str) -> Result<Option<Replica>, StoreError> {
+        let id = head.header("x-amz-version-id").unwrap_or("null");
+        let replica = |mark: &str, is_tag: bool| {
+            Some(Replica {
+                id: id.to_owned(),
+                revision: self.origin.revision(mark, &self.to.bucket, key)?,
+                mark_tag: is_tag.then(|| mark.to_owned()),
+            })
+        };
+        if let Some(mark) = head.header(replica::HEADER) {
+            return Ok(replica(mark, false));
+        }
+        // MinIO counts the prefix of each name, so this is the largest size that a store may see.
+        let user_metadata = head
+            .headers
+            .iter()
+            .filter(|(name, _)| name.as_str().starts_with("x-amz-meta-"));
+        let bytes: usize = user_metadata
+            .map(|(name, value)| name.as_str().len() + value.len())
+            .sum();
+        if bytes + MARK_BYTES <= metadata::MAX_BYTES {
+            return Ok(None);
+        }
+        let ask = Ask::key(Method::GET, &self.to.bucket, key).query("tagging", "");
+        let tagging = self.ask(ask.query("versionId", id)).await?.xml();
+        let mut tags = tagging.all("TagSet").flat_map(|set| set.all("Tag"));
+        let mark = tags.find(|tag| tag.text_of("Key") == replica::NAME);
+        Ok(mark.and_then(|mark| replica(mark.text_of("Value"), true)))
     }
 
     /// The newest versions of a key.
