@@ -7,9 +7,11 @@ use std::sync::{Arc, LazyLock};
 
 use http::HeaderMap;
 
+use super::canonical;
 use super::claim::Version;
 use super::logged::FoundBuckets;
-use super::principal::Principal;
+use super::principal::{Principal, Role};
+use crate::object::requester::{Requester, WriteMethod};
 
 /// An authenticated caller with its request. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -17,7 +19,12 @@ pub struct Caller {
     principal: Arc<Principal>,
     request: Arc<CallerRequest>,
     said: Option<Arc<Said>>,
+    overrides: Option<Arc<[Override]>>,
+    method: WriteMethod,
 }
+
+/// A header or parameter as policies see it, instead of the one in the request. `None`: it counts as not sent.
+pub type Override = (&'static str, Option<String>);
 
 /// What a call says that is not its whole request: a message of gRPC, or one item of a document. Policies judge this, and not headers and a
 /// query that have no effect on the call.
@@ -46,7 +53,10 @@ pub struct RequestFacts {
     pub query: Vec<(String, String)>,
     /// Of the client. None for calls that the server makes for itself.
     pub address: Option<IpAddr>,
+    /// Whether the client used TLS, possibly to a trusted proxy.
     pub tls: bool,
+    /// `1.2` or `1.3`, of the connection to this server.
+    pub tls_version: Option<&'static str>,
     /// Where it was sent.
     pub region: Arc<str>,
     /// In seconds since 1970.
@@ -68,6 +78,27 @@ pub struct Signature {
 #[derive(Clone, Copy, Debug)]
 pub struct ClientAddress(pub IpAddr);
 
+/// How a request arrived, as an extension of it.
+#[derive(Clone, Copy, Debug)]
+pub struct Transport {
+    /// What a trusted proxy reports about the client's connection.
+    pub forwarded_tls: Option<bool>,
+    pub tls_version: Option<&'static str>,
+}
+
+impl Transport {
+    /// `RequestFacts::tls` and `tls_version`. `port_has_tls`: whether the port itself uses TLS.
+    pub fn of(extensions: &http::Extensions, port_has_tls: bool) -> (bool, Option<&'static str>) {
+        match extensions.get::<Transport>() {
+            Some(known) => (
+                known.forwarded_tls.unwrap_or(port_has_tls),
+                known.tls_version,
+            ),
+            None => (port_has_tls, None),
+        }
+    }
+}
+
 impl RequestFacts {
     /// Of a write that the server makes for itself. It leaves the cluster on no unprotected way, and many policies deny what does.
     pub fn of_server(region: Arc<str>, now: u64) -> RequestFacts {
@@ -76,6 +107,7 @@ impl RequestFacts {
             query: Vec::new(),
             address: None,
             tls: true,
+            tls_version: None,
             region,
             now,
             signature: None,
@@ -92,6 +124,8 @@ impl Caller {
                 buckets: FoundBuckets::default(),
             }),
             said: None,
+            overrides: None,
+            method: WriteMethod::Put,
         }
     }
 
@@ -99,6 +133,8 @@ impl Caller {
     pub fn again(&self) -> Caller {
         Caller {
             said: self.said.clone(),
+            overrides: self.overrides.clone(),
+            method: self.method,
             ..Caller::new(self.principal.clone(), self.request().clone())
         }
     }
@@ -111,6 +147,42 @@ impl Caller {
         }
     }
 
+    /// The same caller and request, for an operation that takes these values from its body or from stored state.
+    pub fn overriding(&self, new: impl IntoIterator<Item = Override>) -> Caller {
+        let earlier = self.overrides.iter().flat_map(|all| all.iter().cloned());
+        Caller {
+            overrides: Some(new.into_iter().chain(earlier).collect()),
+            ..self.clone()
+        }
+    }
+
+    /// The same caller and request, for an operation that sets these tags whatever `x-amz-tagging` says.
+    pub fn tagging<'t>(&self, tags: impl IntoIterator<Item = (&'t str, &'t str)>) -> Caller {
+        let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+        let pairs: Vec<_> = tags.into_iter().map(owned).collect();
+        self.overriding([("x-amz-tagging", Some(canonical::query(&pairs, "")))])
+    }
+
+    /// The same caller and request, whose objects are reported as created by this method.
+    pub fn writing_by(self, method: WriteMethod) -> Caller {
+        Caller { method, ..self }
+    }
+
+    /// What the change feed records with its writes.
+    pub fn origin(&self) -> bytes::Bytes {
+        let principal = match self.role {
+            Role::Nobody => "Anonymous",
+            _ => self.user_name(),
+        };
+        Requester::encode(principal, self.request().address, self.method)
+    }
+
+    fn overridden(&self, name: &str) -> Option<Option<&str>> {
+        let mut all = self.overrides.as_ref()?.iter();
+        let (_, value) = all.find(|(known, _)| *known == name)?;
+        Some(value.as_deref())
+    }
+
     /// Without a request: the server itself, the demo, a test.
     pub fn alone(principal: Principal) -> Caller {
         static NOTHING: LazyLock<Arc<CallerRequest>> = LazyLock::new(|| {
@@ -120,6 +192,7 @@ impl Caller {
                     query: Vec::new(),
                     address: None,
                     tls: false,
+                    tls_version: None,
                     region: "".into(),
                     now: 0,
                     signature: None,
@@ -131,6 +204,8 @@ impl Caller {
             principal: Arc::new(principal),
             request: NOTHING.clone(),
             said: None,
+            overrides: None,
+            method: WriteMethod::Put,
         }
     }
 
@@ -155,6 +230,9 @@ impl Caller {
 
     /// A header of the call.
     pub fn header(&self, name: &str) -> Option<Cow<'_, str>> {
+        if let Some(value) = self.overridden(name) {
+            return value.map(Cow::from);
+        }
         let request = self.request();
         let is_of_request = match name {
             // Only a signature proves it.
@@ -167,14 +245,21 @@ impl Caller {
                 found.map(|(_, value)| value.as_str().into())
             }
             _ => {
-                let value = request.headers.get(name)?;
-                Some(String::from_utf8_lossy(value.as_bytes()))
+                let value = request.headers.get(name)?.as_bytes();
+                // Operations trim the value, so a policy must judge it trimmed.
+                Some(match str::from_utf8(value) {
+                    Ok(text) => text.trim().into(),
+                    Err(_) => String::from_utf8_lossy(value),
+                })
             }
         }
     }
 
     /// A parameter of the call.
     pub fn parameter(&self, name: &str) -> Option<&str> {
+        if let Some(value) = self.overridden(name) {
+            return value;
+        }
         if let Some(said) = &self.said {
             let found = said.query.iter().find(|(known, _)| *known == name);
             return found.map(|(_, value)| value.as_str());

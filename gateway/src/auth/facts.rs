@@ -8,6 +8,7 @@ use super::caller::{Caller, Signature};
 use super::canonical;
 use super::claim::Version;
 use super::policy::Facts;
+use super::signature_v4::UNSIGNED_PAYLOAD;
 use crate::object::acl::ObjectAcl;
 use crate::object::dates;
 use crate::object::tags::Tags;
@@ -31,6 +32,40 @@ pub struct SaidTags<'a> {
     pub acl: Option<&'a ObjectAcl>,
     /// The call sets an ACL that lets in everybody.
     pub opens: bool,
+}
+
+/// The override for the `LocationConstraint` in the body of CreateBucket.
+pub const LOCATION: &str = "LocationConstraint";
+
+/// Headers of CreateMultipartUpload that describe the object. Its parts and its completion are authorized with the same values.
+pub const UPLOAD_HEADERS: [&str; 14] = [
+    "x-amz-acl",
+    "x-amz-grant-full-control",
+    "x-amz-grant-read",
+    "x-amz-grant-read-acp",
+    "x-amz-grant-write",
+    "x-amz-grant-write-acp",
+    "x-amz-object-lock-legal-hold",
+    "x-amz-object-lock-mode",
+    "x-amz-object-lock-retain-until-date",
+    "x-amz-server-side-encryption",
+    "x-amz-server-side-encryption-aws-kms-key-id",
+    "x-amz-server-side-encryption-customer-algorithm",
+    "x-amz-storage-class",
+    "x-amz-website-redirect-location",
+];
+
+/// Whether a condition key, in lower case, takes its value from `UPLOAD_HEADERS` or from the tags of an upload.
+pub fn is_of_upload(key: &str) -> bool {
+    const PREFIXES: [&str; 4] = [
+        "s3:object-lock-",
+        "s3:requestobjecttag",
+        "aws:requesttag/",
+        "aws:tagkeys",
+    ];
+    let header = key.strip_prefix("s3:");
+    header.is_some_and(|name| UPLOAD_HEADERS.contains(&name))
+        || PREFIXES.iter().any(|prefix| key.starts_with(prefix))
 }
 
 type Values<'a> = Option<Vec<Cow<'a, str>>>;
@@ -95,7 +130,35 @@ impl CallFacts<'_> {
         let until = self.header("x-amz-object-lock-retain-until-date")?;
         let until = dates::parse_rfc3339(&until)? / 1_000;
         let left = until.saturating_sub(self.caller.request().now);
-        one((left / 86_400).to_string())
+        // Rounded up, so that "at most 10 days" does not admit 10 days and 23 hours.
+        one(left.div_ceil(86_400).to_string())
+    }
+
+    /// `BUCKET/KEY`, and the same with `?versionId=` if the source names a version.
+    fn copy_source(&self) -> Values<'_> {
+        let header = self.header("x-amz-copy-source")?;
+        let path = header.split_once("?versionId=").map(|(path, _)| path);
+        let decode = |source: &str| {
+            let source = canonical::decode(source, false).ok()?;
+            Some(
+                source
+                    .strip_prefix('/')
+                    .unwrap_or(&source)
+                    .to_owned()
+                    .into(),
+            )
+        };
+        path.into_iter().chain([&*header]).map(decode).collect()
+    }
+
+    fn payload_hash(&self) -> Values<'_> {
+        if let Some(hash) = self.header("x-amz-content-sha256") {
+            return one(hash);
+        }
+        let signature = self.caller.request().signature?;
+        let is_presigned =
+            signature.version == Version::V4 && signature.kind == "REST-QUERY-STRING";
+        one(is_presigned.then_some(UNSIGNED_PAYLOAD)?)
     }
 }
 
@@ -131,8 +194,9 @@ impl Facts for CallFacts<'_> {
             "s3:versionid" => self.parameter("versionId").and_then(one),
             "s3:if-match" | "s3:if-none-match" => self.header(&key[3..]).and_then(one),
             "s3:objectcreationoperation" => {
-                let is_part = self.parameter("partNumber").is_some();
-                one(if is_part { "false" } else { "true" })
+                let is_sent = |name: &&str| self.parameter(name).is_some();
+                let creates = !["uploads", "partNumber"].iter().any(is_sent);
+                one(if creates { "true" } else { "false" })
             }
             "s3:object-lock-mode"
             | "s3:object-lock-retain-until-date"
@@ -140,14 +204,14 @@ impl Facts for CallFacts<'_> {
                 self.header(&format!("x-amz-{}", &key[3..])).and_then(one)
             }
             "s3:object-lock-remaining-retention-days" => self.retention_days(),
-            "aws:requestedregion" | "s3:locationconstraint" => one(&*request.region),
-            // The lowest version that the server speaks; which one it was is not known here.
-            "s3:tlsversion" => one(request.tls.then_some("1.2")?),
-            "s3:x-amz-copy-source" => {
-                let source = self.header("x-amz-copy-source")?;
-                let source = canonical::decode(&source, false).ok()?;
-                one(format!("/{}", source.strip_prefix('/').unwrap_or(&source)))
-            }
+            "aws:requestedregion" => one(&*request.region),
+            "s3:locationconstraint" => one(self
+                .parameter(LOCATION)
+                .unwrap_or(Cow::Borrowed(&request.region))),
+            // Behind a proxy the client's version is unknown; 1.2 is the lowest one in use.
+            "s3:tlsversion" => one(request.tls.then(|| request.tls_version.unwrap_or("1.2"))?),
+            "s3:x-amz-copy-source" => self.copy_source(),
+            "s3:x-amz-content-sha256" => self.payload_hash(),
             key => self
                 .header(
                     key.strip_prefix("s3:")
@@ -217,6 +281,7 @@ mod tests {
             query: query.map(|name| (name.to_owned(), "1".to_owned())).to_vec(),
             address: Some([192, 0, 2, 1].into()),
             tls: true,
+            tls_version: None,
             region: "us-east-1".into(),
             now: 1_800_000_000,
             signature: Some(Signature {

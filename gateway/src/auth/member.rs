@@ -44,13 +44,6 @@ pub struct Attached {
 }
 
 impl Member {
-    /// Whether an answer can depend on the tags of an object.
-    pub fn asks_object_tags(&self) -> bool {
-        let attached = self.policies.iter().map(|attached| &attached.policy);
-        let mut all = attached.chain(&self.narrowed_by);
-        all.any(|policy| policy.asks_object_tags())
-    }
-
     /// What the user's policies and its key's say together.
     pub fn says(&self, question: &Question<'_>) -> Option<Decision> {
         let narrowed = self.narrowed_by.as_ref();

@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 use minikv_core::ids::TenantId;
 
 use super::member::Member;
+use super::policy::Policy;
 use super::session::Session;
 
 /// The tenant that exists from the start.
@@ -138,10 +139,16 @@ impl Principal {
 
     /// Whether what it may do can depend on the tags of an object.
     pub fn asks_object_tags(&self) -> bool {
-        let member = self.member.as_ref();
-        let session = self.session.as_ref();
-        member.is_some_and(|member| member.asks_object_tags())
-            || session.is_some_and(|session| session.asks_object_tags())
+        self.policies().any(Policy::asks_object_tags)
+    }
+
+    /// The policies of its user, its access key and its session.
+    pub fn policies(&self) -> impl Iterator<Item = &Policy> {
+        let of_member = self.member.iter().flat_map(|member| {
+            let attached = member.policies.iter().map(|attached| &*attached.policy);
+            attached.chain(member.narrowed_by.as_deref())
+        });
+        of_member.chain(self.session.iter().flat_map(|session| &session.policies))
     }
 
     /// When its key, its session or its token ends, in ms since 1970.

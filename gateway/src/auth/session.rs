@@ -127,11 +127,6 @@ impl Session {
         let mut policies = self.policies.iter();
         policies.all(|policy| matches!(policy.says(&question), Verdict::Allow(_)))
     }
-
-    /// Whether an answer can depend on the tags of an object.
-    pub fn asks_object_tags(&self) -> bool {
-        self.policies.iter().any(Policy::asks_object_tags)
-    }
 }
 
 /// Signs the tokens of one parent.

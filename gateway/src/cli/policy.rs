@@ -15,6 +15,7 @@ use super::cluster::ask;
 use super::exit::Failure;
 use super::identity::{Place, print};
 use super::output::Output;
+use crate::auth::policy::Dialect;
 use crate::http::explain::Question;
 use crate::http::identity::Policies;
 use crate::ops::Explained;
@@ -37,6 +38,9 @@ enum What {
         name: String,
         /// The policy; `-` is standard input
         file: PathBuf,
+        /// Evaluate a new policy as AWS does (the default) or as MinIO does. An existing policy keeps its dialect
+        #[arg(long, value_name = "DIALECT", value_parser = ["aws", "minio"])]
+        dialect: Option<String>,
         #[command(flatten)]
         place: Place,
     },
@@ -124,9 +128,17 @@ pub fn read(path: &Path) -> Result<Vec<u8>, Failure> {
 
 pub async fn run(args: PolicyArgs, output: Output) -> Result<(), Failure> {
     match args.what {
-        What::Put { name, file, place } => {
+        What::Put {
+            name,
+            file,
+            dialect,
+            place,
+        } => {
             let text = Bytes::from(read(&file)?);
-            let call = place.call(Method::PUT, &["policies", &name]);
+            let mut call = place.call(Method::PUT, &["policies", &name]);
+            if let Some(dialect) = &dialect {
+                call = call.query("dialect", dialect);
+            }
             let done: Value = place.read(call.content(Content::Bytes(text), None)).await?;
             output.answer(|| format!("put policy {name}"), || done)
         }
@@ -144,7 +156,11 @@ pub async fn run(args: PolicyArgs, output: Output) -> Result<(), Failure> {
                     (None, true) => "built in",
                     (None, false) => "all",
                 };
-                let about = policy.about.clone().unwrap_or_default();
+                let about = match (&policy.about, policy.dialect) {
+                    (Some(about), _) => about.clone(),
+                    (None, Dialect::Minio) => "MinIO dialect".to_owned(),
+                    (None, Dialect::Aws) => String::new(),
+                };
                 [policy.name.clone(), of.to_owned(), about]
             })
         }
@@ -186,6 +202,9 @@ async fn explain(asked: Explain, output: Output) -> Result<(), Failure> {
             "denied"
         };
         let mut text = format!("{word}: {}", explained.because);
+        if let Some(dialect) = explained.dialect {
+            text.push_str(&format!("\n  policy dialect: {dialect}"));
+        }
         if let Some(instead) = &explained.instead {
             text.push_str(&format!("\n  what would allow it: {instead}"));
         }

@@ -17,6 +17,7 @@ pub mod documented;
 pub mod environment;
 pub mod error;
 pub mod example;
+pub mod home;
 pub mod kubernetes;
 pub mod minio;
 pub mod network;
@@ -42,10 +43,11 @@ pub use error::ConfigError;
 pub use network::Network;
 pub use sources::{Loaded, load};
 pub use telemetry::Telemetry;
-pub use value::{Engine, Fsync, ListenAddr, LogFormat, Role, Secret, TlsMode};
+pub use value::{Engine, Fsync, ListenAddr, LogFormat, MinioPolicyDialect, Role, Secret, TlsMode};
 
 pub use users::User;
 
+use crate::object::acl::Ownership;
 use documented::documented;
 
 documented! {
@@ -75,6 +77,11 @@ documented! {
         pub public_metrics: bool,
         /// Answers `mc admin` and `mc quota` on other machines, too. Otherwise only those on this machine.
         pub minio_admin: bool,
+        /// Dialect of new policies that arrive through `mc admin`: minio, aws or auto.
+        ///
+        /// auto means minio in stores that were created with cluster version 7 or later, and aws in older ones. Existing policies keep
+        /// their dialect.
+        pub minio_policy_dialect: MinioPolicyDialect,
         /// Address for other nodes of a cluster. A single node opens no such port.
         pub rpc_addr: ListenAddr,
         /// HOST:PORT at which the other nodes of a cluster reach this one. With it, a single store becomes the first node of a cluster.
@@ -113,6 +120,10 @@ documented! {
         pub region: Option<String>,
         /// Accepts requests and URLs with the older Signature Version 2, too. boto3 presigns with it by default.
         pub signature_v2: bool,
+        /// Object ownership of new buckets: BucketOwnerEnforced (ACLs are disabled), BucketOwnerPreferred or ObjectWriter.
+        ///
+        /// With ObjectWriter, applications that send `x-amz-acl: public-read` work without further setup.
+        pub default_object_ownership: Ownership,
         /// Web pages of these origins (`https://app.example.org`, or `*`) may use buckets that have no CORS rules of their own.
         pub cors_origins: Vec<String>,
         /// Shows the console on the HTTP port. Without it `/` is closed as all other paths are.
@@ -125,9 +136,9 @@ documented! {
         ///
         /// Only pages of that address may use the S3 port as the console does.
         pub console_url: Option<String>,
-        /// Reverse proxies in front of this server (10.0.0.5, 10.0.0.0/8), whose X-Forwarded-For header is believed.
+        /// Reverse proxies in front of this server (10.0.0.5, 10.0.0.0/8), whose X-Forwarded-For and X-Forwarded-Proto headers are trusted.
         ///
-        /// Policies and the audit trail then see the address of the client. From all others the header is ignored.
+        /// Policies then see the client's address and protocol, and the audit trail its address. From other peers the headers are ignored.
         pub trusted_proxies: Vec<String>,
         /// Certificate of both ports: files (tls-cert and tls-key; without them the ports speak plain http) or auto
         /// (signed by a local CA).
@@ -269,6 +280,7 @@ impl Default for Config {
             kv_addr: None,
             public_metrics: false,
             minio_admin: false,
+            minio_policy_dialect: MinioPolicyDialect::Auto,
             rpc_addr: ListenAddr::loopback(9002),
             advertise_addr: None,
             join: None,
@@ -281,6 +293,7 @@ impl Default for Config {
             domains: vec!["localhost".to_owned()],
             region: None,
             signature_v2: true,
+            default_object_ownership: Ownership::BucketOwnerEnforced,
             cors_origins: Vec::new(),
             console: true,
             s3_url: None,

@@ -18,7 +18,7 @@ use super::error::ConfigError;
 use super::nearest::nearest;
 use super::settings::{SECTIONS, Setting, settings};
 use super::telemetry::{self, Telemetry};
-use super::{Config, check, kubernetes, minio, role, text_file, users};
+use super::{Config, check, home, kubernetes, minio, role, text_file, users};
 use crate::object::text::Syntax;
 
 /// Variables of ours that are not settings.
@@ -29,6 +29,8 @@ const OTHER_VARIABLES: &[&str] = &[
     "MINIKV_CONFIG",
     "MINIKV_ENDPOINT",
     "MINIKV_HTTP_ENDPOINT",
+    "MINIKV_OUTBOUND_ATTEMPTS",
+    "MINIKV_OUTBOUND_TIMEOUT_SECONDS",
 ];
 
 #[derive(Clone, Debug, Default)]
@@ -63,8 +65,9 @@ type Layer = Vec<(&'static Setting, Value, Origin)>;
 
 /// Reads all sources and refuses what must not be started.
 pub fn load(given: &Given, environment: &Environment) -> Result<Loaded, ConfigError> {
-    let environment = &minio::files::with_variables(environment)?;
-    let mut warnings = likely_mistakes(environment);
+    let mut warnings = Vec::new();
+    let environment = &minio::files::read_variables(environment, &mut warnings)?;
+    warnings.extend(likely_mistakes(environment));
     let mut layers = Layer::new();
     if let Some(path) = default_data_dir(environment) {
         let origin = Origin::Variable("STATE_DIRECTORY".into());
@@ -72,6 +75,7 @@ pub fn load(given: &Given, environment: &Environment) -> Result<Loaded, ConfigEr
     }
     let variable = || environment.get("MINIKV_CONFIG").map(PathBuf::from);
     if let Some(path) = given.config.clone().or_else(variable) {
+        let path = home::expand_setting("config", &path, environment, &mut warnings)?;
         layers.extend(from_file(&path)?);
     }
     let mut stronger = Layer::new();
@@ -106,12 +110,22 @@ pub fn load(given: &Given, environment: &Environment) -> Result<Loaded, ConfigEr
         put(&mut table, setting.path, value);
         origins.insert(setting.path, origin);
     }
-    let config = Config::deserialize(table).map_err(|cause| ConfigError::BadValue {
+    let mut config = Config::deserialize(table).map_err(|cause| ConfigError::BadValue {
         key: "config".to_owned(),
         value: "as given".to_owned(),
         origin: Origin::Default,
         what: cause.to_string(),
     })?;
+    for (setting, path) in [
+        ("data-dir", Some(&mut config.data_dir)),
+        ("keyring", config.keyring.as_mut()),
+        ("tls-cert", config.tls_cert.as_mut()),
+        ("tls-key", config.tls_key.as_mut()),
+    ] {
+        if let Some(path) = path {
+            *path = home::expand_setting(setting, path, environment, &mut warnings)?;
+        }
+    }
     check::startable(&config)?;
     warnings.extend(role::check(&config, &origins)?);
     let origin = origins.get("otlp-endpoint").unwrap_or(&Origin::Default);
@@ -137,6 +151,7 @@ fn from_flags(
         flags.push(("data-dir", dir));
     }
     if let Some(dir) = &given.certs_dir {
+        let dir = &home::expand("--certs-dir", dir, environment)?;
         match minio::files::pair_in(dir) {
             Some([cert, key]) => flags.extend([("tls-cert", cert), ("tls-key", key)]),
             None => warnings.push(minio::files::no_pair("--certs-dir", dir)),
@@ -156,6 +171,10 @@ fn from_flags(
 
 /// The data directory alone, for client commands: they use no other setting of a server.
 pub fn data_dir(flag: Option<&Path>, environment: &Environment) -> Result<PathBuf, ConfigError> {
+    home::expand("data-dir", &given_data_dir(flag, environment)?, environment)
+}
+
+fn given_data_dir(flag: Option<&Path>, environment: &Environment) -> Result<PathBuf, ConfigError> {
     match flag {
         Some(path) if path.as_os_str().is_empty() => return Err(ConfigError::EmptyDataDir),
         Some(path) => return Ok(path.to_owned()),

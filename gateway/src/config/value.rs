@@ -11,6 +11,8 @@ use std::str::FromStr;
 use secrecy::{ExposeSecret, SecretString};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::object::acl::Ownership;
+
 /// An address to listen on: `IP:PORT`, `localhost:PORT`, or `:PORT` for every interface.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ListenAddr(pub SocketAddr);
@@ -163,6 +165,16 @@ pub enum LogFormat {
     Json,
 }
 
+/// The dialect of new policies that arrive through MinIO's admin API.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum MinioPolicyDialect {
+    /// MinIO's in stores that were created with cluster version 7 or later, otherwise AWS's.
+    #[default]
+    Auto,
+    Minio,
+    Aws,
+}
+
 /// A choice is one word of a fixed list. The error for another word shows the list.
 macro_rules! words {
     ($type:ident { $($word:literal => $variant:ident),+ $(,)? }) => {
@@ -190,6 +202,12 @@ macro_rules! words {
 words!(Engine { "native" => Native, "memory" => Memory, "sled" => Sled, "rocksdb" => Rocksdb });
 words!(Fsync { "always" => Always, "interval" => Interval, "never" => Never });
 words!(Role { "node" => Node, "gateway" => Gateway });
+words!(MinioPolicyDialect { "auto" => Auto, "minio" => Minio, "aws" => Aws });
+words!(Ownership {
+    "BucketOwnerEnforced" => BucketOwnerEnforced,
+    "BucketOwnerPreferred" => BucketOwnerPreferred,
+    "ObjectWriter" => ObjectWriter,
+});
 words!(TlsMode { "files" => Files, "auto" => Auto });
 words!(LogFormat { "auto" => Auto, "pretty" => Pretty, "json" => Json });
 
@@ -212,7 +230,16 @@ macro_rules! as_string {
     };
 }
 
-as_string!(ListenAddr, Engine, Fsync, Role, TlsMode, LogFormat);
+as_string!(
+    ListenAddr,
+    Engine,
+    Fsync,
+    Role,
+    TlsMode,
+    LogFormat,
+    MinioPolicyDialect,
+    Ownership
+);
 
 #[cfg(test)]
 mod tests {

@@ -40,7 +40,7 @@ use crate::auth::principal::{Principal, Role};
 use crate::tenancy::identity::rights::Rights;
 use crate::tenancy::identity::{Identities, NotConfirmed};
 
-const MAX_BODY_BYTES: usize = 1 << 20;
+pub(super) const MAX_BODY_BYTES: usize = 1 << 20;
 
 /// What these make lets a machine in for longer than a token is good.
 const INVITES: [&str; 3] = [
@@ -200,6 +200,7 @@ impl Gate {
             query,
             address: peer.map(|peer| peer.0.ip().to_canonical()),
             tls: self.tls,
+            tls_version: None,
             region: "".into(),
             now,
             signature: None,

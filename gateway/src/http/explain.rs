@@ -73,6 +73,7 @@ pub async fn explain(by: By, Query(question): Query<Question>) -> Response {
                 .collect(),
             address: question.source_ip.or(by.address),
             tls: by.state.gate.speaks_tls(),
+            tls_version: None,
             region: ctx.region_name(),
             now,
             signature: is_signed.then_some(Signature {

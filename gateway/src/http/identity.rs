@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use super::access::{Administrator, Peer};
 use super::wire::{Json, Path, Query};
 use super::{HttpState, refusal};
+use crate::auth::policy::Dialect;
 use crate::tenancy::identity::Identities;
 use crate::tenancy::identity::access_keys::{KeyChange, MadeKey, NewKey};
 use crate::tenancy::identity::change::{ChangeError, Life, UserRef};
@@ -41,6 +42,15 @@ use crate::tenancy::tenant::TenantSettings;
 pub struct OfTenant {
     /// By default the caller's.
     tenant: Option<String>,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PolicyOptions {
+    /// By default the caller's.
+    tenant: Option<String>,
+    /// By default `aws`, or that of the policy that is replaced. The dialect of a policy cannot change.
+    dialect: Option<Dialect>,
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -99,6 +109,9 @@ pub struct KeyRequest {
     /// The text of a policy that narrows what the key may do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
+    /// Of `policy`. By default `aws`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy_dialect: Option<Dialect>,
     /// For a key that exists elsewhere already.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[A-Za-z0-9_.@+-]{3,128}$"))]
@@ -119,6 +132,8 @@ pub struct KeyEdit {
     expires_seconds: Option<u64>,
     /// The text of a policy.
     policy: Option<String>,
+    /// Of `policy`. By default `aws`, or that of the policy that is replaced.
+    policy_dialect: Option<Dialect>,
 }
 
 /// What names of tenants, users and policies look like.
@@ -378,6 +393,7 @@ pub async fn create_access_key(by: By, Json(new): Json<KeyRequest>) -> Answer<Ke
         secret_key: new.secret_key.map(SecretString::from),
         expires_ms: expires.map(|seconds| by.directory().in_seconds(seconds)),
         policy: new.policy.as_deref(),
+        policy_dialect: new.policy_dialect,
     };
     let who = UserRef {
         tenant: new.tenant.as_deref(),
@@ -416,6 +432,7 @@ pub async fn edit_access_key(
         secret_key: edit.secret_key.map(SecretString::from),
         expires_ms: expires.map(|seconds| by.directory().in_seconds(seconds)),
         policy: edit.policy.as_deref(),
+        policy_dialect: edit.policy_dialect,
     };
     by.directory().edit_key(by.rights(), &key, change).await?;
     Done::new("edited").with_key(key)
@@ -443,11 +460,13 @@ pub async fn policy(
 pub async fn put_policy(
     by: By,
     Path(name): Path<String>,
-    Query(of): Query<OfTenant>,
+    Query(of): Query<PolicyOptions>,
     body: Bytes,
 ) -> Answer<Done> {
     let tenant = of.tenant.as_deref();
-    let put = by.directory().put_policy(by.rights(), tenant, &name, &body);
+    let put = by
+        .directory()
+        .put_policy(by.rights(), tenant, &name, &body, of.dialect);
     put.await?;
     Done::new("put").with_policy(name)
 }

@@ -24,6 +24,8 @@ pub struct BucketSettings {
     pub cors: Vec<CorsRule>,
     /// The encryption of writes that ask for none.
     pub encryption: Option<BucketDefault>,
+    /// `BlockedEncryptionTypes`: whether new objects with SSE-C are rejected. `None`: it was not set.
+    pub blocks_customer_keys: Option<bool>,
     pub public_access_block: Option<PublicAccessBlock>,
     /// The ownership controls were deleted. Every new bucket has them.
     pub no_ownership_controls: bool,
@@ -90,6 +92,8 @@ mod wire {
         pub notifications: Option<super::notification::wire::Rules>,
         #[prost(message, optional, tag = "28")]
         pub replication: Option<crate::object::replication::wire::Replication>,
+        #[prost(bool, optional, tag = "29")]
+        pub blocks_customer_keys: Option<bool>,
     }
 
     #[derive(Clone, PartialEq, prost::Message)]
@@ -117,6 +121,8 @@ mod wire {
         pub lifecycle: Option<bytes::Bytes>,
         #[prost(uint32, tag = "21")]
         pub compression: u32,
+        #[prost(bool, tag = "29")]
+        pub blocks_customer_keys: bool,
     }
 
     #[derive(Clone, PartialEq, prost::Message)]
@@ -146,6 +152,7 @@ impl BucketSettings {
             tags,
             cors,
             encryption,
+            blocks_customer_keys: self.blocks_customer_keys,
             public_access_blocked: self.public_access_block == Some(PublicAccessBlock::ALL),
             no_ownership_controls: self.no_ownership_controls,
             lifecycle,
@@ -172,6 +179,7 @@ impl BucketSettings {
             cors: stored.cors.into_iter().map(rule_of_wire).collect(),
             encryption: stored.encryption.map(BucketDefault::of_wire).transpose()?,
             public_access_block: block(stored.public_access_blocked, stored.public_access_block),
+            blocks_customer_keys: stored.blocks_customer_keys,
             no_ownership_controls: stored.no_ownership_controls,
             lifecycle: stored.lifecycle.map(Lifecycle::of_wire).transpose()?,
             compression: codec(stored.compression)?,
@@ -219,6 +227,7 @@ impl ObjectSettings {
         encryption: None,
         lifecycle: None,
         compression: 0,
+        blocks_customer_keys: false,
     });
 
     pub fn decode(bytes: &Bytes) -> Result<ObjectSettings, RecordError> {
@@ -230,6 +239,10 @@ impl ObjectSettings {
     pub fn encryption(&self) -> Result<Option<BucketDefault>, RecordError> {
         let stored = self.0.encryption.clone();
         stored.map(BucketDefault::of_wire).transpose()
+    }
+
+    pub fn blocks_customer_keys(&self) -> bool {
+        self.0.blocks_customer_keys
     }
 
     /// What new objects are compressed with.
@@ -360,6 +373,16 @@ mod tests {
     }
 
     #[test]
+    fn bytes_of_blocked_encryption_types_never_change() {
+        let settings = BucketSettings {
+            blocks_customer_keys: Some(true),
+            ..BucketSettings::default()
+        };
+        assert_eq!(hex(&settings.encode()), "e80101");
+        assert!(objects(&settings.encode()).blocks_customer_keys());
+    }
+
+    #[test]
     fn the_bytes_of_access_logs_never_change() {
         use crate::object::bucket_logging::LogKeys;
         for (keys, bytes) in [
@@ -393,7 +416,7 @@ mod tests {
             events: vec!["e".into()],
             prefix: Some("p".into()),
             suffix: Some("s".into()),
-            since: Default::default(),
+            ..Default::default()
         };
         let settings = BucketSettings {
             notifications: vec![rule],

@@ -12,6 +12,9 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 /// S3's limit on names and values together, in bytes of UTF-8.
 pub const MAX_BYTES: usize = 2048;
 
+/// S3's `Content-Type` for an object that was stored without one.
+pub const DEFAULT_TYPE: &str = "binary/octet-stream";
+
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct UserMetadata(Vec<(String, String)>);
 
@@ -51,6 +54,22 @@ impl UserMetadata {
         self.0
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// With names as MinIO writes them in listings and events: `X-Amz-Meta-Camera-Model`.
+    pub fn by_minio_name(&self) -> impl Iterator<Item = (String, &str)> {
+        self.iter().map(|(name, value)| {
+            let mut written = "X-Amz-Meta-".to_owned();
+            for c in name.chars() {
+                let starts_word = written.ends_with('-');
+                written.push(if starts_word {
+                    c.to_ascii_uppercase()
+                } else {
+                    c
+                });
+            }
+            (written, value)
+        })
     }
 
     /// Whether there is none.

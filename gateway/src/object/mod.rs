@@ -33,6 +33,7 @@ pub mod record;
 pub mod redact;
 pub mod replica;
 pub mod replication;
+pub mod requester;
 pub mod s3_event;
 pub mod span;
 pub mod tags;

@@ -23,8 +23,10 @@ const MAX_RULES: usize = 100;
 /// Of an id, a prefix and a suffix.
 const MAX_LENGTH: usize = 1024;
 
-const ALL: [EventName; 7] = [
+const ALL: [EventName; 9] = [
     EventName::Put,
+    EventName::Copy,
+    EventName::Post,
     EventName::CompleteMultipartUpload,
     EventName::Delete,
     EventName::DeleteMarkerCreated,
@@ -45,6 +47,8 @@ pub struct Rule {
     pub suffix: Option<String>,
     /// It tells of changes that come after this.
     pub since: FeedToken,
+    /// `s3:ObjectCreated:Put` means PutObject alone. In a rule from before cluster version 7 it includes copies and forms.
+    pub exact_put: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -91,6 +95,8 @@ pub mod wire {
         /// A token of the feed.
         #[prost(bytes = "bytes", tag = "6")]
         pub since: bytes::Bytes,
+        #[prost(bool, tag = "7")]
+        pub exact_put: bool,
     }
 
     /// Of the settings of a bucket, these alone.
@@ -133,7 +139,26 @@ impl Rule {
             && self.since.is_before(change)
     }
 
+    /// The name under which it reports an event. A receiver that subscribed to `Put` alone expects no other name.
+    pub fn name_of(&self, event: EventName) -> EventName {
+        match event {
+            EventName::Copy | EventName::Post if !self.exact_put && !self.names(event) => {
+                EventName::Put
+            }
+            event => event,
+        }
+    }
+
+    /// Whether it names an event that builds before cluster version 7 do not have.
+    pub fn needs_origins(&self) -> bool {
+        !self.names(EventName::Put) && (self.names(EventName::Copy) || self.names(EventName::Post))
+    }
+
     fn has_event(&self, event: EventName) -> bool {
+        self.names(self.name_of(event))
+    }
+
+    fn names(&self, event: EventName) -> bool {
         self.events.iter().any(|pattern| event.is(pattern))
     }
 
@@ -147,6 +172,7 @@ impl Rule {
         let same = before.iter().find(|known| told(known) == told(self));
         Rule {
             since: same.unwrap_or(self).since.clone(),
+            exact_put: same.unwrap_or(self).exact_put,
             ..self.clone()
         }
     }
@@ -182,15 +208,30 @@ impl Rule {
 
 /// What to ask for instead of an event that others have.
 fn instead_of(event: &str) -> &'static str {
-    match event {
-        "s3:ObjectCreated:Copy" | "s3:ObjectCreated:Post" => {
-            ": minikv tells of copies and forms as s3:ObjectCreated:Put; ask for that, or for s3:ObjectCreated:*"
-        }
-        event if event.starts_with("s3:ObjectAccessed:") => {
-            ": minikv tells of changes, not of reads (`mc event add` asks for them unless it is given --event put,delete)"
-        }
-        _ => "",
+    if event.starts_with("s3:ObjectAccessed:") {
+        ": minikv tells of changes, not of reads (`mc event add` asks for them unless it is given --event put,delete)"
+    } else {
+        ""
     }
+}
+
+/// The rules that replace `before`. An unchanged rule keeps its position in the feed and its meaning, except that it gives up copies and
+/// forms if another rule now subscribes to them.
+pub fn replacing(before: &[Rule], rules: &[Rule]) -> Vec<Rule> {
+    let mut replaced: Vec<Rule> = rules
+        .iter()
+        .map(|rule| rule.going_on_from(before))
+        .collect();
+    for (number, rule) in replaced.iter_mut().enumerate() {
+        let mut others = rules
+            .iter()
+            .enumerate()
+            .filter(|(other, _)| *other != number);
+        if !rule.exact_put && others.any(|(_, other)| other.overlaps(rule)) {
+            rule.exact_put = true;
+        }
+    }
+    replaced
 }
 
 /// Refuses rules that AWS refuses, and those that would never tell of anything.
@@ -219,6 +260,7 @@ pub(super) fn to_wire(rules: &[Rule]) -> Option<wire::Rules> {
         prefix: rule.prefix.clone(),
         suffix: rule.suffix.clone(),
         since: rule.since.to_bytes(),
+        exact_put: rule.exact_put,
     };
     (!rules.is_empty()).then(|| wire::Rules {
         rules: rules.iter().map(rule).collect(),
@@ -235,6 +277,7 @@ pub(super) fn of_wire(stored: Option<wire::Rules>) -> Result<Vec<Rule>, RecordEr
             prefix: rule.prefix,
             suffix: rule.suffix,
             since,
+            exact_put: rule.exact_put,
         })
     };
     let rules = stored.map(|stored| stored.rules).unwrap_or_default();
@@ -264,6 +307,7 @@ mod tests {
             prefix: text(prefix),
             suffix: text(suffix),
             since: FeedToken::default(),
+            exact_put: true,
         }
     }
 
@@ -349,6 +393,27 @@ mod tests {
     }
 
     #[test]
+    fn put_rule_from_before_version_7_still_fires_for_copies_and_forms() {
+        let new = rule("a", &["s3:ObjectCreated:Put"], "", "");
+        let stored = to_wire(&[Rule {
+            exact_put: false,
+            ..new.clone()
+        }]);
+        let old = of_wire(stored).unwrap();
+        let put_again = replacing(&old, std::slice::from_ref(&new));
+        for event in [EventName::Copy, EventName::Post] {
+            assert!(!new.wants(event, &put("k", 5)));
+            for rule in [&old[0], &put_again[0]] {
+                assert!(rule.wants(event, &put("k", 5)));
+                assert_eq!(rule.name_of(event), EventName::Put);
+            }
+        }
+        let copies = rule("b", &["s3:ObjectCreated:Copy"], "", "");
+        let both = replacing(&old, &[new, copies]);
+        assert_eq!(check(&both), Ok(()), "a change is in one rule at most");
+    }
+
+    #[test]
     fn rules_that_overlap_are_refused() {
         let (all, created) = ("s3:ObjectCreated:*", "s3:ObjectCreated:Put");
         let removed = "s3:ObjectRemoved:*";
@@ -377,7 +442,6 @@ mod tests {
     fn events_that_never_happen_are_refused_with_what_to_ask_for() {
         for (event, instead) in [
             ("s3:ObjectAccessed:*", "--event put,delete"),
-            ("s3:ObjectCreated:Copy", "s3:ObjectCreated:*"),
             ("s3:Replication:*", ""),
             ("s3:ObjectCreate", ""),
             ("", ""),

@@ -10,14 +10,20 @@
 use std::borrow::Cow;
 
 use minikv_core::kv::{ChangeCause, ChangeKind, KeyChange};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::dates::rfc3339;
+use super::metadata;
+use super::record::ObjectRecord;
+use super::requester::{Requester, WriteMethod};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EventName {
-    /// Also of a copy, and of a form that a browser has sent: the feed does not tell them apart.
+    /// Before cluster version 7, also a copy or a form.
     Put,
+    Copy,
+    /// A browser form.
+    Post,
     CompleteMultipartUpload,
     Delete,
     DeleteMarkerCreated,
@@ -59,7 +65,11 @@ impl EventName {
             ChangeKind::Put if change.cause == ChangeCause::Upload => {
                 EventName::CompleteMultipartUpload
             }
-            ChangeKind::Put => EventName::Put,
+            ChangeKind::Put => match Requester::decode(&change.origin).method {
+                WriteMethod::Put => EventName::Put,
+                WriteMethod::Copy => EventName::Copy,
+                WriteMethod::Post => EventName::Post,
+            },
             ChangeKind::DeleteMarker if has_expired => EventName::ExpirationMarker,
             ChangeKind::DeleteMarker => EventName::DeleteMarkerCreated,
             ChangeKind::Delete | ChangeKind::RemoveVersion if has_expired => {
@@ -74,6 +84,8 @@ impl EventName {
     pub fn as_str(self) -> &'static str {
         match self {
             EventName::Put => "s3:ObjectCreated:Put",
+            EventName::Copy => "s3:ObjectCreated:Copy",
+            EventName::Post => "s3:ObjectCreated:Post",
             EventName::CompleteMultipartUpload => "s3:ObjectCreated:CompleteMultipartUpload",
             EventName::Delete => "s3:ObjectRemoved:Delete",
             EventName::DeleteMarkerCreated => "s3:ObjectRemoved:DeleteMarkerCreated",
@@ -131,6 +143,21 @@ impl S3Event<'_> {
             object["size"] = self.change.size.into();
             object["eTag"] = (&*self.change.etag).into();
         }
+        if let Some(record) = self.object_record() {
+            let content_type = record.headers.content_type.as_deref();
+            let content_type = content_type.unwrap_or(metadata::DEFAULT_TYPE);
+            let mut entries = Map::from_iter([("content-type".to_owned(), content_type.into())]);
+            entries.extend(
+                record
+                    .metadata
+                    .by_minio_name()
+                    .map(|(name, value)| (name, value.into())),
+            );
+            object["contentType"] = content_type.into();
+            object["userMetadata"] = entries.into();
+        }
+        let requester = Requester::decode(&self.change.origin);
+        let address = requester.address.map(|address| address.to_string());
         if let Some(version) = self.version {
             object["versionId"] = version.into();
         }
@@ -140,9 +167,9 @@ impl S3Event<'_> {
             "awsRegion": self.region,
             "eventTime": rfc3339(self.change.time_ms),
             "eventName": self.name.as_str(),
-            // The feed does not know who it was. Readers with fixed types need the fields.
-            "userIdentity": { "principalId": "" },
-            "requestParameters": { "sourceIPAddress": "" },
+            // Empty if unknown: readers with fixed types need the fields.
+            "userIdentity": { "principalId": requester.principal },
+            "requestParameters": { "sourceIPAddress": address.unwrap_or_default() },
             "responseElements": {},
             "s3": {
                 "s3SchemaVersion": "1.0",
@@ -155,6 +182,12 @@ impl S3Event<'_> {
                 "object": object,
             },
         })
+    }
+
+    /// `None` if the change has none. One that cannot be read is reported when the object is read, and must not hold up events.
+    fn object_record(&self) -> Option<ObjectRecord> {
+        let meta = &self.change.meta;
+        (!meta.is_empty()).then(|| ObjectRecord::decode(meta).ok())?
     }
 
     /// The body of a request to a webhook, with the two fields that MinIO adds.

@@ -2,10 +2,13 @@
 //!
 //! Always true: a policy is checked whole when it is put, and binds every request that begins after the answer.
 
+use minikv_core::kv::POLICY_DIALECTS;
+
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;
 use crate::auth::policy::{Kind, Policy};
 use crate::auth::principal::account_number;
+use crate::ops::bucket_settings::require_version;
 use crate::ops::bucket_settings::{change_settings, settings_of};
 use crate::ops::{Missing, OpContext, OpError, door};
 use crate::tenancy::bucket::BucketRef;
@@ -48,6 +51,9 @@ pub async fn put_bucket_policy(
     }
     if bucket.has_own_name() {
         policy.stays_within(&account_number(bucket.tenant))?;
+    }
+    if policy.uses_minio_features() {
+        require_version(&bucket, POLICY_DIALECTS).await?;
     }
     let text = policy.text();
     change_settings(&bucket, |settings| settings.policy = Some(text.to_owned())).await

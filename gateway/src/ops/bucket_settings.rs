@@ -3,6 +3,7 @@
 //!
 //! Always true: a change is answered after every group knows it, so that no later write follows the old settings.
 
+use minikv_core::kv::{BLOCKED_ENCRYPTION, ClusterVersion};
 use parking_lot::Mutex;
 
 use crate::auth::caller::Caller;
@@ -99,31 +100,47 @@ pub async fn put_bucket_cors(
     change_settings(&bucket, |settings| settings.cors = rules.to_vec()).await
 }
 
-/// The encryption of writes that ask for none.
+/// A bucket's encryption configuration. The default is that of a bucket without one.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct BucketEncryption {
+    /// For writes that ask for none.
+    pub default: Option<BucketDefault>,
+    /// `BlockedEncryptionTypes`: whether new objects with SSE-C are rejected.
+    pub blocks_customer_keys: Option<bool>,
+}
+
 pub async fn get_bucket_encryption(
     ctx: &OpContext,
     caller: &Caller,
     asked: &BucketRef,
-) -> Result<Option<BucketDefault>, OpError> {
+) -> Result<BucketEncryption, OpError> {
     let bucket = door::open(ctx, caller, Action::GetEncryptionConfiguration, asked, None).await?;
-    Ok(settings_of(&bucket)?.encryption)
+    let settings = settings_of(&bucket)?;
+    Ok(BucketEncryption {
+        default: settings.encryption,
+        blocks_customer_keys: settings.blocks_customer_keys,
+    })
 }
 
-/// Replaces the default encryption. An unknown key is refused here, before every later write would fail.
+/// Replaces the encryption configuration. An unknown key is refused here, before every later write would fail.
 pub async fn put_bucket_encryption(
     ctx: &OpContext,
     caller: &Caller,
     asked: &BucketRef,
-    default: Option<&BucketDefault>,
+    new: &BucketEncryption,
 ) -> Result<(), OpError> {
     let bucket = door::open(ctx, caller, Action::PutEncryptionConfiguration, asked, None).await?;
-    match default.map(|default| &default.method) {
+    if new.blocks_customer_keys == Some(true) {
+        require_version(&bucket, BLOCKED_ENCRYPTION).await?;
+    }
+    match new.default.as_ref().map(|default| &default.method) {
         None => {}
         Some(DefaultMethod::S3) => drop(ctx.ring().current()?),
         Some(DefaultMethod::Kms(key)) => drop(ctx.ring().kms(key.as_deref())?),
     }
     change_settings(&bucket, |settings| {
-        settings.encryption = default.cloned();
+        settings.encryption = new.default.clone();
+        settings.blocks_customer_keys = new.blocks_customer_keys;
     })
     .await
 }
@@ -190,6 +207,15 @@ pub async fn cors_rules(
         .map_or(Principal::nobody(), |key| key.principal());
     let bucket = door::look_up(ctx, who, name).await?;
     Ok(settings_of(&bucket)?.cors)
+}
+
+/// For a setting that nodes of an older build would ignore or fail to read.
+pub(super) async fn require_version(
+    bucket: &Opened<'_>,
+    version: ClusterVersion,
+) -> Result<(), OpError> {
+    let required = bucket.store().kv().require_version(version).await;
+    required.map_err(|error| OpError::kv(error, &bucket.name, ""))
 }
 
 pub(super) async fn change_settings(

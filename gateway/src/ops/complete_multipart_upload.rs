@@ -5,7 +5,6 @@
 //! A client that did not get the answer may send the same list again, and gets the same answer.
 
 use crate::auth::caller::Caller;
-use crate::auth::permit::Action;
 use crate::object::checksum::Checksum;
 use crate::object::complete_plan::{self, CompletePlan, ListedPart, StoredPart, WholeClaims};
 use crate::object::compression::Compression;
@@ -57,14 +56,8 @@ pub async fn complete_multipart_upload(
     caller: &Caller,
     request: CompleteMultipartUpload,
 ) -> Result<CompleteReply, OpError> {
-    let bucket = door::open(
-        ctx,
-        caller,
-        Action::PutObject,
-        &request.bucket,
-        Some(&request.key),
-    )
-    .await?;
+    let bucket =
+        door::open_upload(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
     let key = ObjectKey::new(request.key.as_str())?;
     complete_plan::check_order(&request.parts)?;
     let upload = match find_upload(&bucket, &key, &request.upload).await {
@@ -73,6 +66,9 @@ pub async fn complete_multipart_upload(
         }
         found => found?,
     };
+    if upload.record.object.guard() == Some(&Guard::Customer) {
+        encryption::check_customer_keys_allowed(&bucket)?;
+    }
     if let Some(customer_key) = &request.customer_key {
         encryption::of_upload(
             ctx,

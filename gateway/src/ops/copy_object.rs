@@ -16,6 +16,7 @@ use crate::object::encryption::keys::CustomerKey;
 use crate::object::encryption::{Asked, Guard};
 use crate::object::name::ObjectKey;
 use crate::object::record::ObjectRecord;
+use crate::object::requester::WriteMethod;
 use crate::object::tags::Tags;
 use crate::ops::door::Opened;
 use crate::ops::encryption::{self, Guarded};
@@ -88,6 +89,9 @@ pub async fn copy_object(
     caller: &Caller,
     request: CopyObject,
 ) -> Result<CopyReply, OpError> {
+    // `x-amz-tagging` has no effect unless the tags are replaced.
+    let tags = request.tags.iter().flat_map(Tags::iter);
+    let caller = &caller.tagging(tags).writing_by(WriteMethod::Copy);
     let new = open_target(ctx, caller, &request, None).await?;
     check_lock(&new.bucket, &request.lock)?;
     let key = ObjectKey::new(request.key.as_str())?;

@@ -19,7 +19,7 @@ pub struct CreateBucketCall {
     pub location: Option<String>,
     /// Turns object lock on, and versioning with it.
     pub lock: bool,
-    /// `x-amz-object-ownership`; none: BucketOwnerEnforced.
+    /// `x-amz-object-ownership`; none: the setting `default-object-ownership`.
     pub ownership: Option<Ownership>,
     pub acl: Asked,
     pub tags: Tags,
@@ -36,9 +36,11 @@ pub async fn create_bucket(
     caller: &Caller,
     request: CreateBucketCall,
 ) -> Result<Bucket, OpError> {
-    let ownership = request.ownership.filter(|ownership| ownership.has_acls());
+    let enables_acls = request.ownership.is_some_and(Ownership::has_acls);
+    let ownership = request.ownership.unwrap_or(ctx.default_ownership());
+    let ownership = ownership.has_acls().then_some(ownership);
     let actions = Actions::from(Action::CreateBucket)
-        .and_if(ownership.is_some(), Action::PutBucketOwnershipControls)
+        .and_if(enables_acls, Action::PutBucketOwnershipControls)
         .and_if(request.acl.opens(), Action::PutBucketAcl)
         .and_if(!request.tags.is_empty(), Action::PutBucketTagging)
         .and_if(request.lock, Action::PutBucketObjectLockConfiguration);
@@ -82,9 +84,14 @@ pub async fn create_bucket(
         lock: request.lock,
         settings: settings.encode(),
     };
+    // In AWS a bucket belongs to the account, whichever user created it.
+    let is_own = |bucket: &Bucket| {
+        caller.is_owner(&bucket.owner)
+            || (bucket.tenant == caller.tenant && service.may_use(bucket))
+    };
     match service.store().kv().create_bucket(create).await {
         Ok(bucket) => Ok(called(bucket, &request.name)),
-        Err(CreateBucketError::Exists(bucket)) if caller.is_owner(&bucket.owner) => {
+        Err(CreateBucketError::Exists(bucket)) if is_own(&bucket) => {
             if ctx.region() == FORGIVING_REGION && has_all(&bucket, &request)? {
                 return Ok(called(*bucket, &request.name));
             }

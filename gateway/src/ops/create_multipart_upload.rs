@@ -1,6 +1,7 @@
 //! CreateMultipartUpload: headers, tags, lock and encryption of the object; its parts follow.
 
 use crate::auth::caller::Caller;
+use crate::auth::facts::UPLOAD_HEADERS;
 use crate::object::acl;
 use crate::object::checksum::{Algorithm, Kind};
 use crate::object::encryption::{Asked, Guard};
@@ -92,6 +93,10 @@ pub async fn create_multipart_upload(
         algorithm,
         kind,
         named: request.algorithm.is_some(),
+        policy_headers: UPLOAD_HEADERS
+            .into_iter()
+            .filter_map(|name| Some((name.to_owned(), caller.header(name)?.into_owned())))
+            .collect(),
     };
     let opened = bucket
         .store()

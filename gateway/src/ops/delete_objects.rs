@@ -3,6 +3,7 @@
 use futures::StreamExt;
 
 use crate::auth::caller::Caller;
+use crate::object::etag::quoted;
 use crate::ops::delete_object::delete_one;
 use crate::ops::{DeleteReply, OpContext, OpError, door};
 use crate::store::Conditions;
@@ -51,12 +52,16 @@ pub async fn delete_objects(
     let bucket = door::find(ctx, caller, &request.bucket).await?;
     let bypass = request.bypass_governance;
     let deletes = request.targets.into_iter().map(|target| {
-        let bucket = &bucket;
+        let etags = target.conditions.if_match.as_ref();
+        let bucket = bucket.clone().overriding([
+            ("versionId", target.version.clone()),
+            ("if-match", etags.map(|etags| if_match_header(etags))),
+        ]);
         async move {
             DeleteOutcome {
                 key: target.key.clone(),
                 version: target.version.clone(),
-                result: delete_one(bucket, target, bypass).await,
+                result: delete_one(&bucket, target, bypass).await,
             }
         }
     });
@@ -64,4 +69,13 @@ pub async fn delete_objects(
         .buffered(AT_ONCE)
         .collect()
         .await)
+}
+
+/// The ETag of an entry as DeleteObject would send it, for the condition key `s3:if-match`.
+fn if_match_header(etags: &[String]) -> String {
+    let written = etags.iter().map(|etag| match etag.as_str() {
+        "*" => "*".to_owned(),
+        etag => quoted(etag),
+    });
+    written.collect::<Vec<_>>().join(",")
 }

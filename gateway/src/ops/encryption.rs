@@ -73,6 +73,14 @@ pub(super) fn guard(
     wrap(ctx, guard, asked.customer(), (bucket, key), data_key).map(Some)
 }
 
+/// For a write with SSE-C. Existing objects stay readable.
+pub(super) fn check_customer_keys_allowed(bucket: &Opened<'_>) -> Result<(), OpError> {
+    if bucket.object_settings()?.blocks_customer_keys() {
+        return Err(EncryptionError::CustomerKeysBlocked.into());
+    }
+    Ok(())
+}
+
 /// Which key will wrap the data key.
 fn chosen(ctx: &OpContext, bucket: &Opened<'_>, asked: &Asked) -> Result<Option<Guard>, OpError> {
     let ring = ctx.ring();
@@ -90,7 +98,10 @@ fn chosen(ctx: &OpContext, bucket: &Opened<'_>, asked: &Asked) -> Result<Option<
         }))
     };
     let guard = match asked {
-        Asked::Customer(_) => Guard::Customer,
+        Asked::Customer(_) => {
+            check_customer_keys_allowed(bucket)?;
+            Guard::Customer
+        }
         Asked::S3 => s3()?,
         Asked::Kms(asked) => {
             let bucket_key = match asked.bucket_key {

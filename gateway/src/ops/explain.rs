@@ -17,7 +17,7 @@ use crate::auth::caller::Caller;
 use crate::auth::facts::SaidTags;
 use crate::auth::member::{Attached, Member};
 use crate::auth::permit::{Action, Decision, Reason, Target, decide};
-use crate::auth::policy::{Policy, builtin};
+use crate::auth::policy::{Dialect, Policy, builtin};
 use crate::auth::principal::{Principal, Role, account_number};
 use crate::tenancy::bucket::BucketRef;
 
@@ -47,6 +47,9 @@ pub struct Explained {
     pub statement: Option<usize>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sid: Option<String>,
+    /// The dialect of the user's policy that decided.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dialect: Option<Dialect>,
     /// The reason in words.
     pub because: String,
     /// What would allow it.
@@ -86,6 +89,7 @@ impl Explained {
             policy: None,
             statement: None,
             sid: None,
+            dialect: None,
             because: because.into(),
             instead: None,
         }
@@ -177,6 +181,7 @@ fn in_words(
             let mut explained = new(Ground::UserPolicy, &words);
             if let Some(attached) = policy {
                 explained = explained.by_statement(&attached.policy, number);
+                explained.dialect = Some(attached.policy.dialect());
             }
             explained.policy = Some(name.to_string());
             match allowed {

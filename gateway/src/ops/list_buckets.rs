@@ -3,7 +3,8 @@
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;
 use crate::object::token::Listing;
-use crate::ops::{OpContext, OpError, door};
+use crate::ops::door::{self, Shown};
+use crate::ops::{OpContext, OpError};
 use crate::store::Bucket;
 use crate::tenancy::tenant::own_name;
 
@@ -44,7 +45,7 @@ pub async fn list_buckets(
     caller: &Caller,
     request: ListBuckets,
 ) -> Result<BucketsPage, OpError> {
-    let service = door::open_service(ctx, caller, Action::ListAllMyBuckets, None).await?;
+    let (service, shown) = door::open_listing(ctx, caller).await?;
     let max = match request.max {
         None => usize::MAX,
         Some(max @ 1..=MAX) => max as usize,
@@ -72,16 +73,21 @@ pub async fn list_buckets(
     {
         return Ok(BucketsPage::default());
     }
-    let all = service
+    let mut all = service
         .store()
         .kv()
         .buckets(caller.tenant)
         .await
         .map_err(|error| OpError::kv(error, "", ""))?;
-    let all = all
-        .into_iter()
-        .filter(|bucket| service.may(Action::ListBucket, bucket));
-    let all = all.map(|bucket| Bucket {
+    all.retain(|bucket| match shown {
+        Shown::All => true,
+        Shown::Listable => service.may(Action::ListBucket, bucket),
+        Shown::Usable => service.may_browse(bucket),
+    });
+    if shown == Shown::Usable && all.is_empty() {
+        return Err(OpError::Denied);
+    }
+    let all = all.into_iter().map(|bucket| Bucket {
         name: own_name(&bucket.name).to_owned(),
         ..bucket
     });

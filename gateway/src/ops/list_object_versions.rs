@@ -6,6 +6,7 @@ use bytes::Bytes;
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;
 use crate::object::checksum::{Algorithm, Kind};
+use crate::ops::list_details::{ListedDetails, details_of};
 use crate::ops::list_objects::{page_size, text};
 use crate::ops::version::listed_record_of;
 use crate::ops::{OpContext, OpError, VersionName, door};
@@ -25,6 +26,8 @@ pub struct ListVersions {
     pub version_marker: Option<String>,
     /// `max-keys`.
     pub max: Option<i32>,
+    /// Includes metadata and tags.
+    pub with_details: bool,
 }
 
 /// A version in the answer.
@@ -45,6 +48,7 @@ pub struct VersionLine {
     /// Canonical id; none: the bucket's owner.
     pub owner: Option<Bytes>,
     pub storage_class: Bytes,
+    pub details: Option<Box<ListedDetails>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -136,7 +140,9 @@ pub async fn list_object_versions(
                 let alone = version.is_null && bucket.versioning == Versioning::Off;
                 let place = VersionName::of(version.id, alone);
                 last = Some((text(&version.key), Some(place)));
+                let details = request.with_details.then(|| details_of(&bucket, &version));
                 reply.versions.push(VersionLine {
+                    details: details.transpose()?,
                     key: version.key,
                     version: name,
                     is_latest: version.is_latest,

@@ -7,6 +7,7 @@ use crate::auth::permit::Action;
 use crate::object::checksum::{Algorithm, Kind};
 use crate::object::listing::PageSize;
 use crate::object::token::Listing;
+use crate::ops::list_details::{ListedDetails, details_of};
 use crate::ops::version::listed_record_of;
 use crate::ops::{OpContext, OpError, door};
 use crate::store::{ListItem, ListRequest};
@@ -35,6 +36,8 @@ pub struct ListObjects {
     pub start: Start,
     /// `max-keys`.
     pub max: Option<i32>,
+    /// Includes metadata and tags.
+    pub with_details: bool,
 }
 
 /// A key in the answer.
@@ -50,6 +53,7 @@ pub struct ObjectLine {
     /// Canonical id; none: the bucket's owner.
     pub owner: Option<Bytes>,
     pub storage_class: Bytes,
+    pub details: Option<Box<ListedDetails>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -138,7 +142,9 @@ pub async fn list_objects(
             ListItem::Prefix(prefix) => reply.prefixes.push(prefix),
             ListItem::Version(version) => {
                 let record = listed_record_of(&bucket, &version)?;
+                let details = request.with_details.then(|| details_of(&bucket, &version));
                 reply.objects.push(ObjectLine {
+                    details: details.transpose()?,
                     key: version.key,
                     etag: version.new.etag,
                     size: record.size(version.new.size),

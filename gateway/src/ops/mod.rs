@@ -13,6 +13,7 @@ mod complete_multipart_upload;
 mod copy_object;
 mod create_bucket;
 mod create_multipart_upload;
+mod default_bucket;
 mod delete_bucket;
 mod delete_object;
 mod delete_objects;
@@ -27,6 +28,7 @@ mod head_bucket;
 mod head_object;
 mod lifecycle;
 mod list_buckets;
+mod list_details;
 mod list_multipart_uploads;
 mod list_object_versions;
 mod list_objects;
@@ -38,6 +40,7 @@ mod notification;
 mod object_acl;
 mod object_lock;
 mod object_retention;
+mod public_access;
 mod put_object;
 mod put_object_tagging;
 mod quotas;
@@ -58,6 +61,7 @@ use parking_lot::RwLock;
 
 use crate::auth::access_key::KeyStore;
 use crate::auth::principal::Principal;
+use crate::object::acl::Ownership;
 use crate::object::encryption::ring::KeyRing;
 use crate::object::token::TokenKey;
 use crate::outbound::Outbound;
@@ -75,7 +79,7 @@ pub use bucket_policy::{
     delete_bucket_policy, get_bucket_policy, get_bucket_policy_status, put_bucket_policy,
 };
 pub use bucket_settings::{
-    change_bucket_tagging, cors_rules, get_bucket_compression, get_bucket_cors,
+    BucketEncryption, change_bucket_tagging, cors_rules, get_bucket_compression, get_bucket_cors,
     get_bucket_encryption, get_bucket_tagging, get_public_access_block, put_bucket_compression,
     put_bucket_cors, put_bucket_encryption, put_bucket_tagging, put_bucket_versioning,
     put_public_access_block,
@@ -88,6 +92,7 @@ pub use create_bucket::{CreateBucketCall, create_bucket};
 pub use create_multipart_upload::{
     CreateMultipartUpload, CreateUploadReply, create_multipart_upload,
 };
+pub use default_bucket::{DefaultBucket, default_bucket, defaults_to_kv, private_default_bucket};
 pub use delete_bucket::delete_bucket;
 pub use delete_object::{DeleteObject, DeleteReply, delete_object};
 pub use delete_objects::{DeleteObjects, DeleteOutcome, DeleteTarget, delete_objects};
@@ -101,6 +106,7 @@ pub use head_bucket::{check, head_bucket};
 pub use head_object::{ObjectHead, head_object};
 pub use lifecycle::{Abort, get_bucket_lifecycle, put_bucket_lifecycle};
 pub use list_buckets::{BucketsPage, ListBuckets, all_buckets, list_buckets};
+pub use list_details::ListedDetails;
 pub use list_multipart_uploads::{ListUploads, UploadLine, UploadsReply, list_multipart_uploads};
 pub use list_object_versions::{ListVersions, VersionLine, VersionsReply, list_object_versions};
 pub use list_objects::{ListObjects, ObjectLine, ObjectsReply, Start, list_objects};
@@ -111,6 +117,7 @@ pub use object_lock::{get_object_lock_configuration, put_object_lock_configurati
 pub use object_retention::{
     get_object_legal_hold, get_object_retention, put_object_legal_hold, put_object_retention,
 };
+pub use public_access::{public_access, public_buckets};
 pub use put_object::{PutObject, PutReply, put_object};
 pub use put_object_tagging::put_object_tagging;
 pub use quotas::{Quota, Quotaed, put_quota, usage, usage_of_tenants};
@@ -141,6 +148,7 @@ pub struct OpContext {
     /// Requests that are signed for another region are refused.
     needs_region: bool,
     rates: Arc<Rates>,
+    default_ownership: Ownership,
 }
 
 struct Inner {
@@ -183,7 +191,18 @@ impl OpContext {
             region: DEFAULT_REGION.into(),
             needs_region: false,
             rates: Arc::new(Rates::new(RateLimits::default())),
+            default_ownership: Ownership::BucketOwnerEnforced,
         }
+    }
+
+    pub fn with_default_ownership(mut self, ownership: Ownership) -> OpContext {
+        self.default_ownership = ownership;
+        self
+    }
+
+    /// The object ownership of a new bucket whose request names none.
+    pub fn default_ownership(&self) -> Ownership {
+        self.default_ownership
     }
 
     pub fn with_rates(mut self, limits: RateLimits) -> OpContext {

@@ -2,10 +2,12 @@
 //!
 //! Always true: a rule that is put begins at that moment, and one that was there before goes on from where it was.
 
+use minikv_core::kv::ORIGINS;
+
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;
-use crate::object::notification::{Rule, check};
-use crate::ops::bucket_settings::{change_settings, settings_of};
+use crate::object::notification::{Rule, check, replacing};
+use crate::ops::bucket_settings::{change_settings, require_version, settings_of};
 use crate::ops::{OpContext, OpError, door};
 use crate::tenancy::bucket::BucketRef;
 
@@ -26,11 +28,33 @@ pub async fn put_bucket_notification(
     rules: &[Rule],
 ) -> Result<(), OpError> {
     let bucket = door::open(ctx, caller, Action::PutBucketNotification, asked, None).await?;
-    check(rules)?;
+    let exact_put =
+        rules.iter().any(Rule::needs_origins) || bucket.store().kv().cluster_version() >= ORIGINS;
+    let with_meaning = |rule: &Rule| Rule {
+        exact_put,
+        ..rule.clone()
+    };
+    let mut rules: Vec<Rule> = rules.iter().map(with_meaning).collect();
+    check(&rules)?;
+    if exact_put {
+        require_version(&bucket, ORIGINS).await?;
+    }
     let failed = |error| OpError::kv(error, &bucket.name, "");
-    for rule in rules {
+    for rule in &rules {
         let target = rule.target()?;
-        if !ctx.outbound().has(target).await.map_err(failed)? {
+        let allowed = ctx.outbound().allows(target, bucket.tenant).await;
+        let allowed = allowed.map_err(failed)?;
+        if allowed == Some(false) {
+            return Err(OpError::argument(
+                "Queue",
+                format!(
+                    "Unable to validate the following destination configurations: {}: the target {target} is restricted to other tenants. \
+                     The server's operator can allow yours: minikv target add {target} --url URL --tenant TENANT",
+                    rule.arn
+                ),
+            ));
+        }
+        if allowed.is_none() {
             return Err(OpError::argument(
                 "Queue",
                 format!(
@@ -41,7 +65,6 @@ pub async fn put_bucket_notification(
             ));
         }
     }
-    let mut rules = rules.to_vec();
     if !rules.is_empty() {
         let now = bucket.store().kv().feed_now().await.map_err(failed)?;
         for rule in &mut rules {
@@ -49,9 +72,7 @@ pub async fn put_bucket_notification(
         }
     }
     change_settings(&bucket, |settings| {
-        let known = std::mem::take(&mut settings.notifications);
-        let rules = rules.iter().map(|rule| rule.going_on_from(&known));
-        settings.notifications = rules.collect();
+        settings.notifications = replacing(&settings.notifications, &rules);
     })
     .await?;
     ctx.outbound().look();

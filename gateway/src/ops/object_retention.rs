@@ -4,7 +4,8 @@
 
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;
-use crate::object::lock::LockError;
+use crate::object::dates;
+use crate::object::lock::{LockError, hold_name, mode_name};
 use crate::ops::error::while_replaced;
 use crate::ops::object_lock::{needs_lock, with_bypass};
 use crate::ops::version::VersionAccess;
@@ -40,7 +41,12 @@ pub async fn put_object_retention(
     bypass_governance: bool,
 ) -> Result<(), OpError> {
     let named = request.named();
-    let visit = door::find(ctx, caller, named.bucket).await?;
+    let mode = retention.map(|new| mode_name(new.mode).to_owned());
+    let until = retention.map(|new| dates::rfc3339(new.until_ms));
+    let visit = door::find(ctx, caller, named.bucket).await?.overriding([
+        ("x-amz-object-lock-mode", mode),
+        ("x-amz-object-lock-retain-until-date", until),
+    ]);
     let actions = with_bypass(Action::PutObjectRetention, bypass_governance, &visit);
     let access = VersionAccess::within(visit, [actions; 2], named)?;
     let change = LockChange::Retention(retention);
@@ -55,6 +61,8 @@ pub async fn put_object_legal_hold(
     on: bool,
 ) -> Result<(), OpError> {
     let actions = [Action::PutObjectLegalHold; 2];
+    let status = Some(hold_name(on).to_owned());
+    let caller = &caller.overriding([("x-amz-object-lock-legal-hold", status)]);
     let access = VersionAccess::find(ctx, caller, actions, request.named()).await?;
     while_replaced(|| set_lock(&access, LockChange::Hold(on), false)).await
 }

@@ -1,7 +1,6 @@
 //! UploadPart: writes or replaces a part of an open upload.
 
 use crate::auth::caller::Caller;
-use crate::auth::permit::Action;
 use crate::object::checksum::{Algorithm, Checksum, Digests};
 use crate::object::complete_plan::MAX_PARTS;
 use crate::object::encryption::Guard;
@@ -12,7 +11,7 @@ use crate::object::record::{PartRecord, UploadRecord};
 use crate::ops::door::{self, Opened};
 use crate::ops::{OpContext, OpError, encryption};
 use crate::store::payload::Payload;
-use crate::store::{Coding, Hashing, NewPart, Part, Room, Taken, UploadId};
+use crate::store::{Bucket, Coding, Hashing, NewPart, Part, Room, Store, Taken, UploadId};
 use crate::tenancy::bucket::BucketRef;
 
 pub struct UploadPart {
@@ -43,14 +42,8 @@ pub async fn upload_part(
     caller: &Caller,
     request: UploadPart,
 ) -> Result<PartReply, OpError> {
-    let bucket = door::open(
-        ctx,
-        caller,
-        Action::PutObject,
-        &request.bucket,
-        Some(&request.key),
-    )
-    .await?;
+    let bucket =
+        door::open_upload(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
     let name = PartName {
         bucket: &bucket,
         key: &request.key,
@@ -105,6 +98,9 @@ impl<'a> Target<'a> {
         let key = ObjectKey::new(key)?;
         let OpenUpload { id, record, .. } = find_upload(bucket, &key, upload).await?;
         let data_key = encryption::of_upload(ctx, bucket, &key, &record.object, customer_key)?;
+        if customer_key.is_some() {
+            encryption::check_customer_keys_allowed(bucket)?;
+        }
         let guard = record.object.encryption.map(|encryption| encryption.guard);
         Ok(Target {
             bucket,
@@ -212,11 +208,19 @@ pub(super) async fn find_upload(
     key: &ObjectKey,
     upload: &str,
 ) -> Result<OpenUpload, OpError> {
+    look_up_upload(bucket.store(), bucket, key, upload).await
+}
+
+pub(super) async fn look_up_upload(
+    store: &Store,
+    bucket: &Bucket,
+    key: &ObjectKey,
+    upload: &str,
+) -> Result<OpenUpload, OpError> {
     let none = || OpError::NoSuchUpload {
         upload: upload.to_owned(),
     };
     let id = UploadId::parse(upload).ok_or_else(none)?;
-    let store = bucket.store();
     let found = store.upload(bucket, key.as_str().as_bytes(), id).await;
     let found =
         found.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()).of_upload(upload))?;

@@ -1,7 +1,6 @@
 //! UploadPartCopy: bytes of an object become a part.
 
 use crate::auth::caller::Caller;
-use crate::auth::permit::Action;
 use crate::object::copy_plan;
 use crate::object::encryption::keys::CustomerKey;
 use crate::ops::copy_object::{find_source, permit_source, readable};
@@ -37,14 +36,8 @@ pub async fn upload_part_copy(
     caller: &Caller,
     request: UploadPartCopy,
 ) -> Result<PartCopyReply, OpError> {
-    let bucket = door::open(
-        ctx,
-        caller,
-        Action::PutObject,
-        &request.bucket,
-        Some(&request.key),
-    )
-    .await?;
+    let bucket =
+        door::open_upload(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
     let name = PartName {
         bucket: &bucket,
         key: &request.key,

@@ -73,6 +73,7 @@ impl<'a> VersionAccess<'a> {
         named: Named<'a>,
     ) -> Result<VersionAccess<'a>, OpError> {
         let visit = target.find_source(named.bucket).await?;
+        let visit = visit.overriding([("versionId", named.version.map(str::to_owned))]);
         VersionAccess::within(visit, actions.map(Actions::from), named)
     }
 

@@ -17,6 +17,7 @@ use minikv_core::env::clock;
 
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;
+use crate::object::requester::Requester;
 use crate::ops::door::{self, Opened};
 use crate::ops::{OpContext, OpError, VersionName};
 use crate::store::{
@@ -170,7 +171,11 @@ impl ObjectWatch {
         let caller = self.caller.again();
         let bucket = self.open(ctx, &caller).await?;
         let mut changes = Vec::with_capacity(followed.len());
-        for Followed { change, token } in followed {
+        let shows_requesters = bucket.may(Action::GetBucketNotification, None);
+        for Followed { mut change, token } in followed {
+            if !change.origin.is_empty() {
+                hide_details(&bucket, &mut change, shows_requesters);
+            }
             changes.push(ObjectChange {
                 is_there: is_there(&bucket, &change).await?,
                 version: VersionName::shown(&bucket, change.version, change.is_null),
@@ -210,6 +215,18 @@ impl ObjectWatch {
                 Err(error) => return Err(error),
             }
         }
+    }
+}
+
+/// A watch needs only the permission to list, which shows neither who wrote an object nor its metadata.
+fn hide_details(bucket: &Opened<'_>, change: &mut KeyChange, shows_requesters: bool) {
+    if !shows_requesters {
+        let method = Requester::decode(&change.origin).method;
+        change.origin = Requester::encode("", None, method);
+    }
+    let key = String::from_utf8_lossy(&change.key);
+    if !bucket.may(Action::GetObject, Some(&key)) {
+        change.meta.clear();
     }
 }
 

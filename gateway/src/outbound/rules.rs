@@ -6,10 +6,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use minikv_core::ids::BucketId;
+use minikv_core::ids::{BucketId, TenantId};
 use minikv_core::kv::{Bucket, FeedToken, KeyChange, Kv, KvError, SharedTable, Versioning};
 use tokio::sync::Mutex;
 
+use super::definition::Definition;
+use super::tenants::AllowedTenants;
 use crate::object::notification::{self, Rule};
 use crate::object::s3_event::EventName;
 use crate::tenancy::tenant::own_name;
@@ -21,6 +23,7 @@ pub struct Source {
     pub name: String,
     pub owner: String,
     pub has_versions: bool,
+    tenant: TenantId,
     rules: Vec<Rule>,
 }
 
@@ -44,12 +47,20 @@ pub fn by_target(buckets: &[Bucket]) -> ByTarget {
                 name: own_name(&bucket.name).to_owned(),
                 owner: bucket.owner.clone(),
                 has_versions: bucket.versioning != Versioning::Off,
+                tenant: bucket.tenant,
                 rules: Vec::new(),
             });
             source.rules.push(rule);
         }
     }
     targets
+}
+
+/// The buckets that may use a target with this restriction.
+pub fn allowed(sources: &Sources, tenants: &AllowedTenants) -> Sources {
+    let mut allowed = sources.clone();
+    allowed.retain(|_, source| tenants.allows(source.tenant));
+    allowed
 }
 
 /// Where the first of the rules begins.
@@ -81,7 +92,7 @@ pub fn rule_of<'a>(
     let source = sources.get(&change.bucket)?;
     let mut rules = source.rules.iter();
     let rule = rules.find(|rule| rule.wants(event, change))?;
-    Some((source, rule, event))
+    Some((source, rule, rule.name_of(event)))
 }
 
 /// What was read last.
@@ -97,6 +108,17 @@ impl KnownRules {
             kv,
             known: Mutex::default(),
         }
+    }
+
+    /// The current restriction of a target. `None`: there is no such target.
+    pub async fn tenants_of(&self, target: &str) -> Result<Option<AllowedTenants>, KvError> {
+        let row = self
+            .kv
+            .shared_row(SharedTable::Targets, target.as_bytes())
+            .await?;
+        Ok(row
+            .and_then(|row| Definition::decode(&row.value))
+            .map(|known| known.tenants))
     }
 
     /// Reads nothing while group 0 is the same. Only for the node that leads it.
@@ -120,8 +142,6 @@ impl KnownRules {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use minikv_core::ids::TenantId;
-
     use super::*;
     use crate::object::bucket_settings::BucketSettings;
 

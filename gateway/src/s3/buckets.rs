@@ -7,9 +7,11 @@ use super::acl;
 use super::call::Call;
 use super::error::WireError;
 use super::headers;
+use super::minio;
 use super::objects::Reply;
 use super::tagging;
 use super::xml::Document;
+use crate::auth::facts::LOCATION;
 use crate::ops::{self, OpContext};
 use crate::store::Versioning;
 
@@ -53,6 +55,10 @@ pub async fn create_bucket(
         return Err(WireError::unsupported("directory buckets"));
     }
     let location = configuration.location_constraint;
+    let as_sent = location.as_ref().map(|name| name.as_str().to_owned());
+    let caller = call
+        .caller
+        .overriding([(LOCATION, as_sent.filter(|name| !name.is_empty()))]);
     // A server without a region of its own is in any.
     let location = location.filter(|_| ctx.required_region().is_some());
     let request = ops::CreateBucketCall {
@@ -65,7 +71,8 @@ pub async fn create_bucket(
         acl: acl::asked(call)?,
         tags: tagging::of_new_bucket(&call.document)?,
     };
-    let bucket = ops::create_bucket(ctx, &call.caller, request).await?;
+    let caller = caller.tagging(request.tags.iter());
+    let bucket = ops::create_bucket(ctx, &caller, request).await?;
     Ok(S3Response::new(CreateBucketOutput {
         location: Some(format!("/{}", bucket.name)),
     }))
@@ -89,7 +96,8 @@ pub async fn delete_bucket(
     call: &Call,
     input: DeleteBucketInput,
 ) -> Reply<DeleteBucketOutput> {
-    ops::delete_bucket(ctx, &call.caller, &headers::bucket(call, input.bucket)).await?;
+    let deleted = ops::delete_bucket(ctx, &call.caller, &headers::bucket(call, input.bucket)).await;
+    deleted.map_err(|error| minio::explain_not_forced(call, error.into()))?;
     Ok(S3Response::new(DeleteBucketOutput::default()))
 }
 
@@ -133,6 +141,9 @@ pub async fn put_bucket_versioning(
     input: PutBucketVersioningInput,
 ) -> Reply<PutBucketVersioningOutput> {
     let asked = input.versioning_configuration;
+    if !call.document.is_empty() {
+        minio::check_versioning(&call.document)?;
+    }
     match asked.mfa_delete.as_ref().map(MFADelete::as_str) {
         None | Some(MFADelete::DISABLED) => {}
         Some(MFADelete::ENABLED) => return Err(WireError::unsupported("MFA delete")),

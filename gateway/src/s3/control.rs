@@ -108,7 +108,7 @@ async fn run(
                 let kept = tags.iter().filter(is_kept);
                 Tags::new(Tagged::Bucket, owned(kept.chain(new.iter())))
             };
-            ops::change_bucket_tagging(ctx, who, &bucket, with_new).await?;
+            ops::change_bucket_tagging(ctx, &who.tagging(new.iter()), &bucket, with_new).await?;
         }
         "UntagResource" => {
             let names = call.query.iter().filter(|(name, _)| name == "tagKeys");
@@ -117,7 +117,8 @@ async fn run(
                 let kept = tags.iter().filter(|(key, _)| !names.contains(key));
                 Tags::new(Tagged::Bucket, owned(kept))
             };
-            ops::change_bucket_tagging(ctx, who, &bucket, without).await?;
+            let who = who.tagging(names.iter().map(|name| (*name, "")));
+            ops::change_bucket_tagging(ctx, &who, &bucket, without).await?;
         }
         _ => return Ok(Some(ops::get_bucket_tagging(ctx, who, &bucket).await?)),
     }

@@ -193,6 +193,33 @@ pub async fn preflight(
     Ok(response)
 }
 
+/// Requires a rule that allows POST from the origin of an anonymous form, if it has one.
+pub async fn check_form(
+    ctx: &OpContext,
+    server: &ServerRules,
+    headers: &HeaderMap,
+    bucket: &str,
+) -> Result<(), WireError> {
+    if !headers.contains_key(ORIGIN) {
+        return Ok(());
+    }
+    let rules = match rules_for(ctx, &server.rules, None, Some(bucket)).await {
+        // Anonymous users do not learn which buckets exist.
+        Err(OpError::NoSuchBucket { .. }) => Vec::new(),
+        rules => rules?,
+    };
+    if text(headers, ORIGIN).is_some_and(|origin| cors::actual(&rules, origin, "POST").is_some()) {
+        return Ok(());
+    }
+    let message =
+        "Access Denied: an anonymous form needs a CORS rule that allows POST from its Origin";
+    Err(WireError::new(
+        "AccessDenied",
+        StatusCode::FORBIDDEN,
+        message,
+    ))
+}
+
 /// The rules for a request: those of its bucket, or else the server's.
 async fn rules_for(
     ctx: &OpContext,

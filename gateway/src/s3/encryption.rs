@@ -1,4 +1,4 @@
-//! Translates server-side encryption: headers of requests and answers, and the bucket's default.
+//! Translates server-side encryption: headers of requests and answers.
 //!
 //! Always true: an encryption header takes effect or is refused by name. On a call that cannot have it (such as a GET) it is
 //! a bad request, as in S3.
@@ -6,23 +6,12 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{HeaderMap, StatusCode};
-use s3s::S3Response;
-use s3s::dto::{
-    DeleteBucketEncryptionInput, DeleteBucketEncryptionOutput, GetBucketEncryptionInput,
-    GetBucketEncryptionOutput, PutBucketEncryptionInput, PutBucketEncryptionOutput,
-    ServerSideEncryption, ServerSideEncryptionRule,
-};
 
 use super::call::Call;
 use super::error::WireError;
-use super::headers;
-use super::objects::{Reply, header};
-use super::xml::Document;
+use super::objects::header;
 use crate::object::encryption::keys::{CustomerKey, CustomerKeyError};
-use crate::object::encryption::{
-    Asked, AskedKms, BucketDefault, DefaultMethod, EncryptionError, Guard,
-};
-use crate::ops::{self, OpContext};
+use crate::object::encryption::{Asked, AskedKms, EncryptionError, Guard};
 
 const METHOD: &str = "x-amz-server-side-encryption";
 const KMS_KEY: &str = "x-amz-server-side-encryption-aws-kms-key-id";
@@ -70,7 +59,7 @@ pub fn insecure() -> WireError {
     )
 }
 
-fn argument(name: &'static str, message: impl Into<String>) -> WireError {
+pub fn argument(name: &'static str, message: impl Into<String>) -> WireError {
     WireError::bad("InvalidArgument", message).detail("ArgumentName", name)
 }
 
@@ -82,7 +71,7 @@ impl From<EncryptionError> for WireError {
             | EncryptionError::NotApplicable
             | EncryptionError::PartWithoutKey
             | EncryptionError::PartWithOther => WireError::invalid(message),
-            EncryptionError::WrongKey => {
+            EncryptionError::WrongKey | EncryptionError::CustomerKeysBlocked => {
                 WireError::new("AccessDenied", StatusCode::FORBIDDEN, message)
             }
             EncryptionError::NoSuchKey { .. } => WireError::bad("KMS.NotFoundException", message),
@@ -241,78 +230,4 @@ pub fn tell_writer(out: &mut HeaderMap, guard: Option<&Guard>, call: &Call) {
     {
         header(out, KMS_CONTEXT, &BASE64.encode(&kms.context));
     }
-}
-
-pub async fn get_bucket_encryption(
-    ctx: &OpContext,
-    call: &Call,
-    input: GetBucketEncryptionInput,
-) -> Reply<GetBucketEncryptionOutput> {
-    let bucket = headers::bucket(call, input.bucket);
-    let default = ops::get_bucket_encryption(ctx, &call.caller, &bucket).await?;
-    let Some(BucketDefault { method, bucket_key }) = default else {
-        let message = "The server side encryption configuration was not found";
-        let code = "ServerSideEncryptionConfigurationNotFoundError";
-        let error = WireError::new(code, StatusCode::NOT_FOUND, message);
-        return Err(error.detail("BucketName", bucket.name));
-    };
-    let (name, key) = match method {
-        DefaultMethod::S3 => (ServerSideEncryption::AES256, None),
-        DefaultMethod::Kms(key) => (ServerSideEncryption::AWS_KMS, key),
-    };
-    let mut document = Document::new("ServerSideEncryptionConfiguration");
-    document.inside("Rule", |rule| {
-        rule.inside("ApplyServerSideEncryptionByDefault", |apply| {
-            apply.element("SSEAlgorithm", name);
-            apply.maybe("KMSMasterKeyID", key);
-        });
-        rule.flag("BucketKeyEnabled", bucket_key.unwrap_or(false));
-    });
-    call.answer_with(document);
-    Ok(S3Response::new(GetBucketEncryptionOutput::default()))
-}
-
-pub async fn put_bucket_encryption(
-    ctx: &OpContext,
-    call: &Call,
-    input: PutBucketEncryptionInput,
-) -> Reply<PutBucketEncryptionOutput> {
-    let rules = input.server_side_encryption_configuration.rules;
-    let [rule] =
-        <[ServerSideEncryptionRule; 1]>::try_from(rules).map_err(|_| WireError::malformed_xml())?;
-    let apply = rule
-        .apply_server_side_encryption_by_default
-        .ok_or_else(WireError::malformed_xml)?;
-    let key = apply.kms_master_key_id.filter(|key| !key.is_empty());
-    let method = match (apply.sse_algorithm.as_str(), key) {
-        (ServerSideEncryption::AES256, None) => DefaultMethod::S3,
-        (ServerSideEncryption::AES256, Some(_)) => {
-            return Err(argument(
-                "ApplyServerSideEncryptionByDefault",
-                "a KMSMasterKeyID is not applicable if the default sse algorithm is not aws:kms or aws:kms:dsse",
-            ));
-        }
-        (ServerSideEncryption::AWS_KMS, key) => DefaultMethod::Kms(key),
-        (ServerSideEncryption::AWS_KMS_DSSE, _) => {
-            return Err(WireError::unsupported("SSEAlgorithm aws:kms:dsse"));
-        }
-        _ => return Err(WireError::malformed_xml()),
-    };
-    let default = BucketDefault {
-        method,
-        bucket_key: rule.bucket_key_enabled,
-    };
-    let bucket = headers::bucket(call, input.bucket);
-    ops::put_bucket_encryption(ctx, &call.caller, &bucket, Some(&default)).await?;
-    Ok(S3Response::new(PutBucketEncryptionOutput::default()))
-}
-
-pub async fn delete_bucket_encryption(
-    ctx: &OpContext,
-    call: &Call,
-    input: DeleteBucketEncryptionInput,
-) -> Reply<DeleteBucketEncryptionOutput> {
-    let bucket = headers::bucket(call, input.bucket);
-    ops::put_bucket_encryption(ctx, &call.caller, &bucket, None).await?;
-    Ok(S3Response::new(DeleteBucketEncryptionOutput::default()))
 }

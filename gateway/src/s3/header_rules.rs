@@ -19,6 +19,7 @@ use super::acl;
 use super::encryption;
 use super::error::WireError;
 use super::lock;
+use super::minio;
 use crate::object::checksum::{Algorithm, Kind};
 
 /// S3's limit on the headers of a request, names and values.
@@ -124,6 +125,7 @@ pub fn join(headers: &mut HeaderMap) {
 /// Refuses headers that ask for features minikv does not have. Unknown headers are ignored.
 pub fn check_supported(headers: &HeaderMap) -> Result<(), WireError> {
     for (name, value) in headers {
+        minio::check_header(name.as_str(), value.as_bytes())?;
         let Some(rest) = name.as_str().strip_prefix("x-amz-") else {
             continue;
         };

@@ -17,15 +17,12 @@ use crate::object::conditions::{EtagList, ReadConditions};
 use crate::object::copy_plan::Directive;
 use crate::object::dates;
 use crate::object::etag::quoted;
-use crate::object::metadata::{self, UserMetadata};
-use crate::object::record::ContentHeaders;
+use crate::object::metadata::{self, DEFAULT_TYPE, UserMetadata};
+use crate::object::record::header_text;
 use crate::object::tags::{TagError, Tags};
 use crate::ops::{ObjectHead, VersionRef};
 use crate::store::Conditions;
 use crate::tenancy::bucket::BucketRef;
-
-/// S3's answer for an object without a type.
-const DEFAULT_TYPE: &str = "binary/octet-stream";
 
 fn invalid(name: &str) -> WireError {
     WireError::bad(
@@ -52,28 +49,6 @@ pub fn version(call: &Call, name: String, key: String, version: Option<String>) 
     }
 }
 
-/// Text that is not UTF-8 is refused: it could not be returned in XML or JSON.
-pub fn content(call: &Call) -> Result<ContentHeaders, WireError> {
-    let text = |name: HeaderName| -> Result<Option<String>, WireError> {
-        match call.headers.get(&name) {
-            None => Ok(None),
-            Some(value) => {
-                let text =
-                    std::str::from_utf8(value.as_bytes()).map_err(|_| invalid(name.as_str()))?;
-                Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty()))
-            }
-        }
-    };
-    Ok(ContentHeaders {
-        content_type: text(CONTENT_TYPE)?,
-        cache_control: text(CACHE_CONTROL)?,
-        content_disposition: text(CONTENT_DISPOSITION)?,
-        content_encoding: text(CONTENT_ENCODING)?,
-        content_language: text(CONTENT_LANGUAGE)?,
-        expires: text(EXPIRES)?,
-    })
-}
-
 /// `x-amz-meta-*`.
 pub fn user_metadata(call: &Call) -> Result<UserMetadata, WireError> {
     let mut entries = Vec::new();
@@ -85,8 +60,8 @@ pub fn user_metadata(call: &Call) -> Result<UserMetadata, WireError> {
         else {
             continue;
         };
-        let text = std::str::from_utf8(value.as_bytes()).map_err(|_| invalid(name.as_str()))?;
-        entries.push((short.to_owned(), metadata::decode(text.trim())));
+        let (text, _) = header_text(value.as_bytes());
+        entries.push((short.to_owned(), metadata::decode(&text)));
     }
     Ok(UserMetadata::new(entries)?)
 }
@@ -194,49 +169,33 @@ pub fn directive(call: &Call, name: &'static str) -> Result<Directive, WireError
 /// Headers of the answer to a GET or HEAD.
 pub fn of_object(call: &Call, head: &ObjectHead) -> Result<HeaderMap, WireError> {
     let mut out = HeaderMap::with_capacity(16);
+    let stored = &head.record.headers;
+    stored.write_to(&mut out);
     let mut put = |name: HeaderName, value: &str| {
         // Stored values were valid header values. One that is not is left out, so that it cannot add headers.
         if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             out.insert(name, value);
         }
     };
-    let stored = &head.record.headers;
+    if stored.content_type.is_none() {
+        put(CONTENT_TYPE, DEFAULT_TYPE);
+    }
     put(ETAG, &quoted(&head.etag));
     put(LAST_MODIFIED, &dates::http_date(head.modified_ms / 1_000));
     put(ACCEPT_RANGES, "bytes");
     if let Some(range) = head.plan.content_range(head.size) {
         put(CONTENT_RANGE, &range);
     }
-    for (name, value, parameter) in [
-        (
-            CONTENT_TYPE,
-            stored.content_type.as_deref().or(Some(DEFAULT_TYPE)),
-            "response-content-type",
-        ),
-        (
-            CACHE_CONTROL,
-            stored.cache_control.as_deref(),
-            "response-cache-control",
-        ),
-        (
-            CONTENT_DISPOSITION,
-            stored.content_disposition.as_deref(),
-            "response-content-disposition",
-        ),
-        (
-            CONTENT_ENCODING,
-            stored.content_encoding.as_deref(),
-            "response-content-encoding",
-        ),
-        (
-            CONTENT_LANGUAGE,
-            stored.content_language.as_deref(),
-            "response-content-language",
-        ),
-        (EXPIRES, stored.expires.as_deref(), "response-expires"),
+    for (name, parameter) in [
+        (CONTENT_TYPE, "response-content-type"),
+        (CACHE_CONTROL, "response-cache-control"),
+        (CONTENT_DISPOSITION, "response-content-disposition"),
+        (CONTENT_ENCODING, "response-content-encoding"),
+        (CONTENT_LANGUAGE, "response-content-language"),
+        (EXPIRES, "response-expires"),
     ] {
         // `response-*` parameters replace headers. S3 allows them in signed requests only, and all requests here are signed.
-        if let Some(value) = call.parameter(parameter).or(value) {
+        if let Some(value) = call.parameter(parameter) {
             put(name, value);
         }
     }

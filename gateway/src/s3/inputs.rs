@@ -135,7 +135,7 @@ pub const HEADERS: [(&str, Empty); 97] = [
 ];
 
 /// Of the query, sorted. Sub-resources such as `?acl` have no value.
-pub const PARAMETERS: [(&str, Empty); 79] = [
+pub const PARAMETERS: [(&str, Empty); 83] = [
     ("abac", Value),
     ("accelerate", Value),
     ("acl", Value),
@@ -173,6 +173,7 @@ pub const PARAMETERS: [(&str, Empty); 79] = [
     ("max-keys", Absent),
     ("max-parts", Absent),
     ("max-uploads", Absent),
+    ("metadata", Absent),
     ("metadataAnnotationTable", Value),
     ("metadataConfiguration", Value),
     ("metadataInventoryTable", Value),
@@ -191,7 +192,10 @@ pub const PARAMETERS: [(&str, Empty); 79] = [
     ("publicAccessBlock", Value),
     ("renameObject", Value),
     ("replication", Value),
+    ("replication-check", Value),
     ("replication-metrics", Value),
+    ("replication-reset", Value),
+    ("replication-reset-status", Value),
     ("requestPayment", Value),
     ("response-cache-control", Absent),
     ("response-content-disposition", Absent),

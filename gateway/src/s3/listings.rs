@@ -15,9 +15,11 @@ use super::error::WireError;
 use super::headers;
 use super::objects::Reply;
 use super::xml::Document;
+use crate::auth::canonical;
 use crate::object::checksum::{Algorithm, Kind};
 use crate::object::listing::Naming;
-use crate::ops::{self, ObjectLine, ObjectsReply, OpContext, Start, VersionLine};
+use crate::object::metadata::DEFAULT_TYPE;
+use crate::ops::{self, ListedDetails, ObjectLine, ObjectsReply, OpContext, Start, VersionLine};
 
 /// Approximate length of an element of a listing, without its key.
 const LINE_BYTES: usize = 320;
@@ -111,6 +113,41 @@ fn object(
         owners.write(document, line.owner.as_ref());
     }
     document.element("StorageClass", name(&line.storage_class));
+    if let Some(listed) = &line.details {
+        details(document, listed);
+    }
+}
+
+fn wants_details(call: &Call) -> bool {
+    call.parameter("metadata") == Some("true")
+}
+
+/// In MinIO's form: an element for each header, and the tags as a query string.
+fn details(document: &mut Document, listed: &ListedDetails) {
+    if let Some(record) = &listed.record {
+        document.inside("UserMetadata", |inner| {
+            let headers = &record.headers;
+            let content_type = headers.content_type.as_deref();
+            inner.element("content-type", content_type.unwrap_or(DEFAULT_TYPE));
+            inner.maybe("cache-control", headers.cache_control.as_ref());
+            inner.maybe("content-disposition", headers.content_disposition.as_ref());
+            inner.maybe("content-encoding", headers.content_encoding.as_ref());
+            inner.maybe("content-language", headers.content_language.as_ref());
+            inner.maybe("expires", headers.expires.as_ref());
+            // A header name may have characters that an element name may not.
+            let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+            for (name, value) in record.metadata.by_minio_name() {
+                if name.chars().all(fits) {
+                    inner.element(&name, value);
+                }
+            }
+        });
+    }
+    if let Some(tags) = listed.tags.as_ref().filter(|tags| !tags.is_empty()) {
+        let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+        let pairs: Vec<_> = tags.iter().map(owned).collect();
+        document.element("UserTags", canonical::query(&pairs, ""));
+    }
 }
 
 fn page_document(page: &ObjectsReply, with_owner: bool) -> Document {
@@ -147,6 +184,7 @@ pub async fn list_objects_v2(
         delimiter: input.delimiter.clone().unwrap_or_default(),
         start,
         max: input.max_keys,
+        with_details: wants_details(call),
     };
     let page = ops::list_objects(ctx, &call.caller, request).await?;
     let with_owner = input.fetch_owner.unwrap_or(false);
@@ -200,6 +238,7 @@ pub async fn list_objects(
             Start::After(marker.clone())
         },
         max: input.max_keys,
+        with_details: wants_details(call),
     };
     let page = ops::list_objects(ctx, &call.caller, request).await?;
     // S3 sends the next marker only with a delimiter. Without one it is the last key.
@@ -237,6 +276,7 @@ pub async fn list_object_versions(
         key_marker: input.key_marker.clone(),
         version_marker: input.version_id_marker.clone(),
         max: input.max_keys,
+        with_details: wants_details(call),
     };
     let page = ops::list_object_versions(ctx, &call.caller, request).await?;
     let (next_key, next_version) = page
@@ -293,5 +333,8 @@ fn version(document: &mut Document, line: &VersionLine, naming: Naming, owners: 
     owners.write(document, line.owner.as_ref());
     if !line.is_marker {
         document.element("StorageClass", name(&line.storage_class));
+        if let Some(listed) = &line.details {
+            details(document, listed);
+        }
     }
 }

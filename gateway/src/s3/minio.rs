@@ -1,6 +1,6 @@
-//! Requests that only MinIO's programs send, and that are not done here: replication into this server.
+//! MinIO's extensions of S3 that minikv does not have.
 //!
-//! Always true: each is refused by name, with what to use here, before its body is read and its signature is checked.
+//! Always true: each is rejected by name, with what to use instead. None is ignored.
 //!
 //! Elsewhere: live notifications (`listen`); administration (`minio_admin`); probes and metrics under `/minio/` (`serve::s3_port`).
 
@@ -8,9 +8,85 @@ use http::header::USER_AGENT;
 use http::request::Parts;
 use http::{HeaderName, Method, Response, StatusCode};
 
+use super::call::Call;
 use super::error::WireError;
 use super::reply_body::ReplyBody;
 use super::request_id::RequestId;
+use super::request_xml;
+
+const FORCE_DELETE: &str = "x-minio-force-delete";
+
+/// Status 400, because some SDKs retry every 5xx.
+fn unsupported(name: &str, instead: &str) -> WireError {
+    let message = format!("minikv does not support MinIO's extension {name}: {instead}");
+    WireError::bad("NotImplemented", message)
+}
+
+fn is_true(value: &[u8]) -> bool {
+    value.trim_ascii().eq_ignore_ascii_case(b"true")
+}
+
+/// Checks a header or a form field. `name` is in lower case.
+pub fn check_header(name: &str, value: &[u8]) -> Result<(), WireError> {
+    let instead = match name {
+        "x-amz-meta-snowball-auto-extract" if is_true(value) => "upload each object separately",
+        "x-minio-extract" if is_true(value) => "download the archive and unpack it",
+        "x-minio-check-replication-ready" if is_true(value) => "copy buckets with minikv import",
+        "x-minio-fanout-list" => "upload the object once, then copy it",
+        _ => return Ok(()),
+    };
+    Err(unsupported(name, instead))
+}
+
+fn is_forced(call: &Call) -> bool {
+    call.header(FORCE_DELETE)
+        .is_some_and(|value| is_true(value.as_bytes()))
+}
+
+/// `mc rm --purge` deletes all versions of all keys with a prefix.
+pub fn check_delete(call: &Call) -> Result<(), WireError> {
+    if is_forced(call) {
+        return Err(unsupported(
+            FORCE_DELETE,
+            "use mc rm --recursive --versions --force",
+        ));
+    }
+    Ok(())
+}
+
+/// Forcing makes no difference to an empty bucket, so only the error for another one names the header.
+pub fn explain_not_forced(call: &Call, mut error: WireError) -> WireError {
+    if error.code == "BucketNotEmpty" && is_forced(call) {
+        let unsupported = unsupported(FORCE_DELETE, "delete all versions first");
+        error.message = format!("{} ({})", error.message, unsupported.message);
+    }
+    error
+}
+
+/// Checks the elements of a VersioningConfiguration that s3s skips. Those that ask for nothing are accepted.
+pub fn check_versioning(xml: &[u8]) -> Result<(), WireError> {
+    request_xml::read(xml, |document| {
+        for element in &document.children {
+            let asks = match element.name {
+                "ExcludedPrefixes" => element
+                    .children
+                    .iter()
+                    .any(|prefix| !prefix.value.is_empty()),
+                "ExcludeFolders" => element.value == "true",
+                // minio-py's spelling of MfaDelete.
+                "MFADelete" if element.value != "Disabled" => {
+                    return Err(WireError::unsupported("MFA delete"));
+                }
+                _ => false,
+            };
+            if asks {
+                let instead = "use a lifecycle rule that expires noncurrent versions";
+                return Err(unsupported(element.name, instead));
+            }
+        }
+        Ok(())
+    })
+}
 
 /// The answer to a request of MinIO's own protocols. `None`: it is one of S3.
 pub fn refuse(parts: &Parts, id: RequestId) -> Option<Response<ReplyBody>> {

@@ -15,6 +15,7 @@ mod acl;
 mod attributes;
 pub mod audited;
 pub mod aws_chunked;
+mod bucket_encryption;
 mod buckets;
 mod call;
 mod control;

@@ -14,13 +14,14 @@ use super::error::WireError;
 use super::headers;
 use super::labels;
 use super::lock;
+use super::minio;
 use super::reply_body::ReplyBody;
 use super::xml::Document;
 use crate::object::conditions::IfRange;
 use crate::object::dates;
 use crate::object::etag;
 use crate::object::get_plan::AskedRange;
-use crate::object::record::ObjectRecord;
+use crate::object::record::{ContentHeaders, ObjectRecord};
 use crate::ops::{self, OpContext};
 use crate::store::Conditions;
 use crate::tenancy::bucket::BucketRef;
@@ -41,7 +42,7 @@ pub async fn put_object(
     let request = ops::PutObject {
         bucket: headers::bucket(call, input.bucket),
         key: input.key,
-        headers: headers::content(call)?,
+        headers: ContentHeaders::of_request(&call.headers),
         metadata: headers::user_metadata(call)?,
         labels: labels::asked(call)?,
         tags: headers::tags(call)?,
@@ -163,6 +164,7 @@ pub async fn delete_object(
     call: &Call,
     input: DeleteObjectInput,
 ) -> Reply<DeleteObjectOutput> {
+    minio::check_delete(call)?;
     let request = ops::DeleteObject {
         bucket: headers::bucket(call, input.bucket),
         key: input.key,
@@ -186,6 +188,7 @@ pub async fn delete_objects(
     call: &Call,
     input: DeleteObjectsInput,
 ) -> Reply<DeleteObjectsOutput> {
+    minio::check_delete(call)?;
     let quiet = input.delete.quiet.unwrap_or(false);
     let request = ops::DeleteObjects {
         bucket: headers::bucket(call, input.bucket),
@@ -308,7 +311,7 @@ pub async fn copy_object(
         key: input.key,
         directive: headers::directive(call, "x-amz-metadata-directive")?,
         record: ObjectRecord {
-            headers: headers::content(call)?,
+            headers: ContentHeaders::of_request(&call.headers),
             metadata: headers::user_metadata(call)?,
             labels: labels::asked(call)?,
             ..ObjectRecord::default()

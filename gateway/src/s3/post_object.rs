@@ -5,7 +5,10 @@
 //!   file   -> the PUT's body, streamed, with the policy's limits of length
 //!   answer <- 204, 200, 201 with XML, or 303 to the form's URL
 //! ```
-//! Always true: the file is not read before the policy allowed the fields.
+//! Always true:
+//! * the file is not read before the policy allowed the fields;
+//! * a form without credentials is an anonymous PUT. Browsers send forms to any site without a preflight request, so one with an `Origin`
+//!   also needs a CORS rule.
 
 use std::sync::Arc;
 
@@ -18,23 +21,28 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 
 use super::audited::Who;
 use super::call::Call;
+use super::cors;
 use super::error::WireError;
 use super::form_body::{Fields, Form, FormError, boundary};
 use super::front::Admitted;
 use super::header_rules;
 use super::host::Hosts;
 use super::inputs;
+use super::minio;
 use super::reply_body::ReplyBody;
 use super::request_body::Leftover;
 use super::tagging;
 use super::xml::element;
 use crate::auth::access_key::Keys;
 use crate::auth::authenticate::{AuthError, Expected, authenticate_form};
-use crate::auth::caller::{Caller, ClientAddress, RequestFacts, Signature};
+use crate::auth::caller::{Caller, ClientAddress, RequestFacts, Signature, Transport};
 use crate::auth::canonical;
 use crate::auth::claim::Version;
 use crate::auth::post_policy::Policy;
+use crate::auth::principal::Principal;
 use crate::object::checksum::{Algorithm, Claims};
+use crate::object::dates;
+use crate::object::requester::WriteMethod;
 use crate::object::tags::Tagged;
 use crate::ops::OpContext;
 use crate::store::payload::Payload;
@@ -76,6 +84,7 @@ pub async fn admit(
     leftover: &Leftover,
     ctx: &OpContext,
     hosts: &Hosts,
+    cors_rules: &cors::ServerRules,
     v2: bool,
     now: u64,
 ) -> Result<(Admitted, FormReply), WireError> {
@@ -100,16 +109,18 @@ pub async fn admit(
     said.check_single()?;
     inputs::settle_form(&mut said.fields)?;
 
-    let expected = Expected {
-        service: "s3",
-        region: ctx.required_region(),
+    let signature = said.signature();
+    let who = if signature.is_some() {
+        verify(&said, ctx, v2).await?
+    } else {
+        cors::check_form(ctx, cors_rules, &parts.headers, &bucket).await?;
+        Principal::nobody().clone()
     };
-    let check = |keys: &dyn Keys| authenticate_form(|name| said.get(name), keys, expected, v2);
-    let who = ctx.identities().verify_with_sessions(check).await?;
-    let who = ctx.identities().confirm_now(&who).await;
-    let who = who.map_err(AuthError::from)?;
     ctx.rates().take(&who)?;
-    let policy = Policy::read(said.get("policy").unwrap_or_default())?;
+    for (name, value) in &said.fields {
+        minio::check_header(name, value.as_bytes())?;
+    }
+    let policy = said.get("policy").map(Policy::read).transpose()?;
     let key = match said.get("key") {
         Some(key) if !key.is_empty() => key.to_owned(),
         _ => {
@@ -121,7 +132,9 @@ pub async fn admit(
     let mut judged = said.fields.clone();
     judged.retain(|(name, _)| name != "bucket");
     judged.push(("bucket".to_owned(), bucket.clone()));
-    if let Some(length) = policy.allow(&judged, now)? {
+    if let Some(policy) = policy
+        && let Some(length) = policy.allow(&judged, now)?
+    {
         form.limit(length);
     }
 
@@ -133,10 +146,6 @@ pub async fn admit(
             headers.insert(name, value.clone());
         }
     }
-    let version = match said.get("awsaccesskeyid") {
-        Some(_) => Version::V2,
-        None => Version::V4,
-    };
     let claims = claims(&said)?;
     let path = format!("/{bucket}/{}", canonical::encode(&key, true));
     let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
@@ -160,20 +169,18 @@ pub async fn admit(
     };
     let payload = Payload::new(form, None, claims);
     let address = parts.extensions.get::<ClientAddress>();
+    let (tls, tls_version) = Transport::of(&parts.extensions, hosts.scheme() == "https");
     let facts = RequestFacts {
         headers,
         query: Vec::new(),
         address: address.map(|client| client.0),
-        tls: hosts.scheme() == "https",
+        tls,
+        tls_version,
         region: ctx.region_name(),
         now,
-        signature: Some(Signature {
-            version,
-            kind: "POST",
-            signed_at: None,
-        }),
+        signature,
     };
-    let caller = Caller::new(who, facts);
+    let caller = Caller::new(who, facts).writing_by(WriteMethod::Post);
     let call = Arc::new(Call::new(caller, hosts.scheme(), Some(payload)));
     let mut request = http::Request::new(s3s::Body::empty());
     *request.method_mut() = Method::PUT;
@@ -186,6 +193,17 @@ pub async fn admit(
         .insert(HOST, HeaderValue::from_static("localhost"));
     request.extensions_mut().insert(call.clone());
     Ok((Admitted { call, request }, reply))
+}
+
+/// Verifies the signature of the form's policy.
+async fn verify(said: &Fields, ctx: &OpContext, v2: bool) -> Result<Arc<Principal>, AuthError> {
+    let expected = Expected {
+        service: "s3",
+        region: ctx.required_region(),
+    };
+    let check = |keys: &dyn Keys| authenticate_form(|name| said.get(name), keys, expected, v2);
+    let who = ctx.identities().verify_with_sessions(check).await?;
+    Ok(ctx.identities().confirm_now(&who).await?)
 }
 
 fn bucket_of(parts: &Parts, hosts: &Hosts) -> Result<String, WireError> {
@@ -220,6 +238,32 @@ impl Fields {
     fn get(&self, wanted: &str) -> Option<&str> {
         let found = self.fields.iter().find(|(name, _)| name == wanted);
         found.map(|(_, value)| value.as_str())
+    }
+
+    /// How it claims to be signed. `None`: it has no credentials at all.
+    fn signature(&self) -> Option<Signature> {
+        let has = |name: &&str| self.get(name).is_some();
+        let version = if ["awsaccesskeyid", "signature"].iter().any(has) {
+            Version::V2
+        } else if [
+            "x-amz-credential",
+            "x-amz-signature",
+            "x-amz-algorithm",
+            "x-amz-security-token",
+        ]
+        .iter()
+        .any(has)
+        {
+            Version::V4
+        } else {
+            return None;
+        };
+        let date = self.get("x-amz-date").filter(|_| version == Version::V4);
+        Some(Signature {
+            version,
+            kind: "POST",
+            signed_at: date.and_then(dates::parse_amz_date),
+        })
     }
 
     /// Replaces `${filename}` by the file's name, without directories. Done before the policy is checked.

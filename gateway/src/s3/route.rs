@@ -408,7 +408,7 @@ fn find_resource(name: &str) -> Option<&'static Resource> {
 
 /// Query parameters that select another operation, in S3 or in similar stores, and the name of that operation if s3s does
 /// not find it.
-const OTHERS: [(&str, &[(&str, &str)]); 17] = [
+const OTHERS: [(&str, &[(&str, &str)]); 20] = [
     (
         "abac",
         &[
@@ -461,7 +461,10 @@ const OTHERS: [(&str, &[(&str, &str)]); 17] = [
     ("metadataTable", &[]),
     ("part", &[("GetObject", "GetPart")]),
     ("renameObject", &[("PutObject", "RenameObject")]),
+    ("replication-check", &[]),
     ("replication-metrics", &[]),
+    ("replication-reset", &[]),
+    ("replication-reset-status", &[]),
     ("select", &[("", "SelectObjectContent")]),
 ];
 

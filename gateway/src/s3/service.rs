@@ -202,9 +202,14 @@ impl S3Service {
         asked: &Asked,
         now: u64,
     ) -> Response<ReplyBody> {
-        let Inner { ctx, hosts, .. } = &*self.inner;
+        let Inner {
+            ctx,
+            hosts,
+            cors_rules,
+            ..
+        } = &*self.inner;
         let v2 = self.inner.signature_v2;
-        match post_object::admit(parts, leftover, ctx, hosts, v2, now).await {
+        match post_object::admit(parts, leftover, ctx, hosts, cors_rules, v2, now).await {
             Ok((admitted, reply)) => {
                 let (mut response, _) = self.dispatch(admitted, asked).await;
                 if let Some(who) = response.extensions_mut().get_mut::<Who>() {

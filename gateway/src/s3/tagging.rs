@@ -133,7 +133,7 @@ pub async fn put_bucket_tagging(
 ) -> Reply<PutBucketTaggingOutput> {
     let tags = tags_of(Tagged::Bucket, input.tagging)?;
     let bucket = headers::bucket(call, input.bucket);
-    ops::put_bucket_tagging(ctx, &call.caller, &bucket, &tags).await?;
+    ops::put_bucket_tagging(ctx, &call.caller.tagging(tags.iter()), &bucket, &tags).await?;
     call.answer(StatusCode::NO_CONTENT, ReplyBody::empty());
     Ok(S3Response::new(PutBucketTaggingOutput::default()))
 }

@@ -20,6 +20,7 @@ use crate::object::complete_plan::WholeClaims;
 use crate::object::dates;
 use crate::object::etag;
 use crate::object::listing::Naming;
+use crate::object::record::ContentHeaders;
 use crate::ops::{self, Abort, OpContext, PartLine, UploadLine};
 
 /// Headers that tell when a lifecycle rule aborts the upload.
@@ -42,7 +43,7 @@ pub async fn create_multipart_upload(
     let request = ops::CreateMultipartUpload {
         bucket: headers::bucket(call, input.bucket.clone()),
         key: input.key.clone(),
-        headers: headers::content(call)?,
+        headers: ContentHeaders::of_request(&call.headers),
         metadata: headers::user_metadata(call)?,
         labels: labels::asked(call)?,
         tags: headers::tags(call)?,

@@ -7,8 +7,8 @@ use s3s::{S3, S3Request, S3Response, S3Result};
 
 use super::call::Call;
 use super::{
-    acl, attributes, buckets, cors, encryption, lifecycle, listings, lock, logging, notification,
-    objects, policy, replication, tagging, unconfigured, uploads,
+    acl, attributes, bucket_encryption, buckets, cors, lifecycle, listings, lock, logging,
+    notification, objects, policy, replication, tagging, unconfigured, uploads,
 };
 use crate::ops::OpContext;
 
@@ -51,7 +51,7 @@ translated! {
     delete_bucket: DeleteBucketInput -> DeleteBucketOutput = buckets;
     delete_bucket_analytics_configuration: DeleteBucketAnalyticsConfigurationInput -> DeleteBucketAnalyticsConfigurationOutput = unconfigured;
     delete_bucket_cors: DeleteBucketCorsInput -> DeleteBucketCorsOutput = cors;
-    delete_bucket_encryption: DeleteBucketEncryptionInput -> DeleteBucketEncryptionOutput = encryption;
+    delete_bucket_encryption: DeleteBucketEncryptionInput -> DeleteBucketEncryptionOutput = bucket_encryption;
     delete_bucket_intelligent_tiering_configuration: DeleteBucketIntelligentTieringConfigurationInput -> DeleteBucketIntelligentTieringConfigurationOutput = unconfigured;
     delete_bucket_inventory_configuration: DeleteBucketInventoryConfigurationInput -> DeleteBucketInventoryConfigurationOutput = unconfigured;
     delete_bucket_lifecycle: DeleteBucketLifecycleInput -> DeleteBucketLifecycleOutput = lifecycle;
@@ -69,7 +69,7 @@ translated! {
     get_bucket_acl: GetBucketAclInput -> GetBucketAclOutput = acl;
     get_bucket_analytics_configuration: GetBucketAnalyticsConfigurationInput -> GetBucketAnalyticsConfigurationOutput = unconfigured;
     get_bucket_cors: GetBucketCorsInput -> GetBucketCorsOutput = cors;
-    get_bucket_encryption: GetBucketEncryptionInput -> GetBucketEncryptionOutput = encryption;
+    get_bucket_encryption: GetBucketEncryptionInput -> GetBucketEncryptionOutput = bucket_encryption;
     get_bucket_intelligent_tiering_configuration: GetBucketIntelligentTieringConfigurationInput -> GetBucketIntelligentTieringConfigurationOutput = unconfigured;
     get_bucket_inventory_configuration: GetBucketInventoryConfigurationInput -> GetBucketInventoryConfigurationOutput = unconfigured;
     get_bucket_lifecycle_configuration: GetBucketLifecycleConfigurationInput -> GetBucketLifecycleConfigurationOutput = lifecycle;
@@ -108,7 +108,7 @@ translated! {
     put_bucket_accelerate_configuration: PutBucketAccelerateConfigurationInput -> PutBucketAccelerateConfigurationOutput = unconfigured;
     put_bucket_acl: PutBucketAclInput -> PutBucketAclOutput = acl;
     put_bucket_cors: PutBucketCorsInput -> PutBucketCorsOutput = cors;
-    put_bucket_encryption: PutBucketEncryptionInput -> PutBucketEncryptionOutput = encryption;
+    put_bucket_encryption: PutBucketEncryptionInput -> PutBucketEncryptionOutput = bucket_encryption;
     put_bucket_lifecycle_configuration: PutBucketLifecycleConfigurationInput -> PutBucketLifecycleConfigurationOutput = lifecycle;
     put_bucket_logging: PutBucketLoggingInput -> PutBucketLoggingOutput = logging;
     put_bucket_notification_configuration: PutBucketNotificationConfigurationInput -> PutBucketNotificationConfigurationOutput = notification;

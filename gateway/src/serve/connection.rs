@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use http::header::{CONNECTION, HeaderValue};
+use http::header::{CONNECTION, EXPECT, HeaderValue};
 use http::{Method, Request, Response};
 use http_body::Body;
 use hyper::body::Incoming;
@@ -144,6 +144,10 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
         let in_request = noted.begin_request();
         let (activity, handler) = (noted.clone(), handler.clone());
         async move {
+            // hyper sends no `100 Continue` for an empty body. botocore then misreads the next response on this connection.
+            let skips_continue = request.method() != Method::GET
+                && request.body().is_end_stream()
+                && request.headers().contains_key(EXPECT);
             let request = request.map(|body| ClientBody::new(body, min_rate, activity.clone()));
             let mut response = match *request.method() {
                 Method::GET | Method::HEAD => handler.answer(request, peer).await,
@@ -151,7 +155,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
             };
             // A client that waited for `100 Continue` may send the body next, or another request (RFC 9110, 10.1.1).
             // Nothing tells one from the other, so the connection ends.
-            if activity.has_unread_body() {
+            if activity.has_unread_body() || skips_continue {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);
             }

@@ -1,4 +1,4 @@
-//! The address of a client behind reverse proxies.
+//! The address and the protocol of a client behind reverse proxies.
 //!
 //! Always true: `X-Forwarded-For` counts only when a trusted proxy sends it, and is read from the right, where the nearest
 //! proxy wrote. What stands further left may come from the client itself.
@@ -7,7 +7,9 @@ use std::net::IpAddr;
 
 use http::HeaderMap;
 
+use crate::auth::caller::Transport;
 use crate::config::Network;
+use crate::s3::log_line::Secured;
 
 /// `peer`: who has opened the connection.
 pub fn client(peer: IpAddr, headers: &HeaderMap, proxies: &[Network]) -> IpAddr {
@@ -32,6 +34,31 @@ pub fn client(peer: IpAddr, headers: &HeaderMap, proxies: &[Network]) -> IpAddr 
     client
 }
 
+/// How a request arrived. `secured`: the encryption of the connection to this server.
+pub fn transport(
+    peer: IpAddr,
+    headers: &HeaderMap,
+    proxies: &[Network],
+    secured: Option<Secured>,
+) -> Option<Transport> {
+    let peer = peer.to_canonical();
+    let is_proxy = proxies.iter().any(|network| network.contains(peer));
+    let forwarded_tls = is_proxy.then(|| forwarded_tls(headers)).flatten();
+    let tls_version = secured.and_then(|secured| secured.version.strip_prefix("TLSv"));
+    (forwarded_tls.is_some() || tls_version.is_some()).then_some(Transport {
+        forwarded_tls,
+        tls_version,
+    })
+}
+
+/// `None`: there is no `X-Forwarded-Proto`. Every value must be `https`, because a proxy may append to one that the client sent.
+fn forwarded_tls(headers: &HeaderMap) -> Option<bool> {
+    let lines = headers.get_all("x-forwarded-proto").iter();
+    let hops = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+    let secure = hops.map(|hop| hop.trim_ascii().eq_ignore_ascii_case(b"https"));
+    secure.reduce(|one, other| one && other)
+}
+
 /// Some proxies write the port, too.
 fn address(hop: &str) -> Option<IpAddr> {
     let bare = hop.trim_start_matches('[').trim_end_matches(']');
@@ -43,6 +70,29 @@ fn address(hop: &str) -> Option<IpAddr> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn only_a_trusted_proxy_reports_the_protocol() {
+        let proxies = ["10.0.0.0/8".parse().unwrap()];
+        for (peer, header, expected) in [
+            ("10.0.0.1", Some("HTTPS"), Some(true)),
+            ("10.0.0.1", Some("http"), Some(false)),
+            ("10.0.0.1", Some("https, http"), Some(false)),
+            ("10.0.0.1", None, None),
+            ("192.0.2.1", Some("https"), None),
+        ] {
+            let mut headers = HeaderMap::new();
+            if let Some(header) = header {
+                headers.insert("x-forwarded-proto", header.parse().unwrap());
+            }
+            let found = transport(peer.parse().unwrap(), &headers, &proxies, None);
+            assert_eq!(
+                found.and_then(|found| found.forwarded_tls),
+                expected,
+                "{header:?}"
+            );
+        }
+    }
 
     #[test]
     fn only_a_trusted_proxy_says_where_a_request_comes_from() {

@@ -19,7 +19,7 @@ use crate::auth::caller::ClientAddress;
 use crate::config::Network;
 use crate::grpc;
 use crate::http::kv::told::Told;
-use crate::http::kv::{Refusal, alias};
+use crate::http::kv::{Refusal, alias, default_bucket};
 use crate::http::metrics::Metrics;
 use crate::ops::Endless;
 use crate::s3::ApiName;
@@ -45,8 +45,8 @@ const ROOT: &str = "/kv/v1";
 impl KvPort {
     /// Whether a path belongs to the API.
     pub fn has(path: &str) -> bool {
-        path.strip_prefix(ROOT)
-            .is_some_and(|rest| rest.starts_with('/'))
+        let rest = path.strip_prefix(ROOT);
+        rest.is_some_and(|rest| rest.starts_with('/')) || path == default_bucket::PATH
     }
 
     /// Answers with what `route` answers.
@@ -62,6 +62,10 @@ impl KvPort {
     {
         let client = forwarded::client(peer.ip(), request.headers(), &self.proxies);
         request.extensions_mut().insert(ClientAddress(client));
+        let transport = forwarded::transport(peer.ip(), request.headers(), &self.proxies, secured);
+        if let Some(transport) = transport {
+            request.extensions_mut().insert(transport);
+        }
         let (metrics, requests) = (self.metrics.clone(), self.requests.clone());
         let measure = Measure::begin(metrics, requests, &request);
         let recording = measure.recording();
@@ -127,7 +131,7 @@ impl Handler for AliasPort {
     type Body = Body;
 
     async fn answer(&self, request: Request<ClientBody>, peer: SocketAddr) -> Response<Body> {
-        match alias::as_call(request, peer) {
+        match alias::in_default_bucket(self.0.operations(), request, peer).await {
             Ok(call) => self.0.answer(call, peer).await,
             Err(refusal) => refusal.response(),
         }

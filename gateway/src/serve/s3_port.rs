@@ -3,6 +3,7 @@
 //! ```text
 //!   /minio/health/…  /_minikv/…                probes (no bucket can have such a name)
 //!   /minio/v2/metrics/…  /minio/metrics/v3/…   /metrics of the HTTP port
+//!   /_minikv/default-bucket                    the same path of the HTTP port
 //!   /minio/admin/…                             `mc admin`, from this machine only unless `minio-admin` is set
 //!   everything else                            S3, after a place in the admission; without one SlowDown
 //! ```
@@ -27,10 +28,12 @@ use super::http_port::HttpPort;
 use super::kv_port::KvPort;
 use super::measure::{Measure, Measured};
 use crate::auth::caller::{Caller, ClientAddress};
+use crate::auth::policy::Dialect;
 use crate::auth::principal::Principal;
-use crate::config::{Config, Network};
+use crate::config::{Config, MinioPolicyDialect, Network};
 use crate::http::access::is_local;
 use crate::http::health::Probes;
+use crate::http::kv::default_bucket;
 use crate::http::metrics::Metrics;
 use crate::object::encryption::ring::KeyRing;
 use crate::object::origin::Address;
@@ -59,6 +62,7 @@ pub struct S3Port {
     http: Option<HttpPort>,
     /// Whether other machines may use MinIO's admin API.
     minio_admin: bool,
+    minio_dialect: Option<Dialect>,
     /// Whose X-Forwarded-For is believed.
     proxies: Arc<[Network]>,
     auditor: Arc<Auditor>,
@@ -82,6 +86,7 @@ impl S3Port {
         };
         let ops = OpContext::new(Store::local(kv), root, ring)
             .in_region(config.region.as_deref())
+            .with_default_ownership(config.default_object_ownership)
             .with_rates(rates);
         let options = S3Options {
             domains: config.domains.clone(),
@@ -111,6 +116,11 @@ impl S3Port {
             hosts,
             http: None,
             minio_admin: config.minio_admin,
+            minio_dialect: match config.minio_policy_dialect {
+                MinioPolicyDialect::Auto => None,
+                MinioPolicyDialect::Minio => Some(Dialect::Minio),
+                MinioPolicyDialect::Aws => Some(Dialect::Aws),
+            },
             proxies: config
                 .trusted_proxies
                 .iter()
@@ -162,7 +172,8 @@ impl S3Port {
         self.hosts.bucket(host.unwrap_or_default()).is_some()
     }
 
-    async fn scrape(
+    /// Passes a request for the metrics or the default bucket to the HTTP port.
+    async fn forward(
         &self,
         mut request: Request<ClientBody>,
         peer: SocketAddr,
@@ -170,7 +181,9 @@ impl S3Port {
         let Some(http) = &self.http else {
             return answer(StatusCode::NOT_FOUND, String::new());
         };
-        *request.uri_mut() = Uri::from_static("/metrics");
+        if is_metrics(request.uri().path()) {
+            *request.uri_mut() = Uri::from_static("/metrics");
+        }
         let (parts, body) = http.answer(request, peer).await.into_parts();
         match body.collect().await {
             Ok(page) => Response::from_parts(parts, Full::new(page.to_bytes())),
@@ -193,6 +206,7 @@ impl S3Port {
         };
         Some(AdminPort {
             is_open: self.minio_admin || is_local(peer, headers),
+            dialect: self.minio_dialect,
             send: Arc::new(send),
         })
     }
@@ -268,16 +282,22 @@ impl Handler for S3Port {
         peer: SocketAddr,
     ) -> Response<Self::Body> {
         let path = request.uri().path();
-        let (is_probe, is_metrics) = (is_probe(path), is_metrics(path));
-        if (is_probe || is_metrics) && !self.is_in_a_bucket(&request) {
-            let answer = match is_probe {
-                true => self.probe(&request),
-                false => Box::pin(self.scrape(request, peer)).await,
+        let is_forwarded = is_metrics(path) || path == default_bucket::PATH;
+        if (is_forwarded || is_probe(path)) && !self.is_in_a_bucket(&request) {
+            let answer = if is_forwarded {
+                Box::pin(self.forward(request, peer)).await
+            } else {
+                self.probe(&request)
             };
             return answer.map(|body| Held::new(Either::Right(body), None));
         }
         let client = forwarded::client(peer.ip(), request.headers(), &self.proxies);
         request.extensions_mut().insert(ClientAddress(client));
+        let transport =
+            forwarded::transport(peer.ip(), request.headers(), &self.proxies, self.secured);
+        if let Some(transport) = transport {
+            request.extensions_mut().insert(transport);
+        }
         let (metrics, requests) = (self.metrics.clone(), self.requests.clone());
         let measure = Measure::begin(metrics, requests, &request);
         let recording = measure.recording();

@@ -71,6 +71,12 @@ impl Store {
         }
     }
 
+    /// The same store, whose writes record `origin` in the change feed.
+    pub fn with_origin(mut self, origin: bytes::Bytes) -> Store {
+        self.kv = self.kv.with_origin(origin);
+        self
+    }
+
     /// The core itself, for calls that need nothing added.
     pub fn kv(&self) -> &Kv {
         &self.kv

@@ -11,8 +11,10 @@ mod process;
 #[path = "../process/signed.rs"]
 mod signed;
 
+mod dialects;
 mod explain;
 mod openapi;
+mod request_settings;
 mod schema;
 
 use process::http;

@@ -17,6 +17,9 @@ A setting can be given in three places. The first one that has it counts, before
 
 `minikv config example` prints a file with all settings, `minikv config show` each value and where it came from.
 Unknown keys and values that make no sense are refused at the start, with exit code 78.
+
+In a path, a leading `~` or `$HOME` means the home directory. If the literal path (`./~/minikv`) already holds data, the server
+keeps using it and logs a warning.
 ";
 
 struct Topic {
@@ -40,6 +43,7 @@ const TOPICS: [Topic; 14] = [
             "kv-addr",
             "public-metrics",
             "minio-admin",
+            "minio-policy-dialect",
             "domains",
         ],
         example: "s3-addr = \":9000\"                # every interface\n\
@@ -69,7 +73,13 @@ const TOPICS: [Topic; 14] = [
     },
     Topic {
         title: "S3 requests",
-        keys: &["region", "signature-v2", "cors-origins", "trusted-proxies"],
+        keys: &[
+            "region",
+            "signature-v2",
+            "default-object-ownership",
+            "cors-origins",
+            "trusted-proxies",
+        ],
         example: "region = \"eu-central-1\"",
     },
     Topic {

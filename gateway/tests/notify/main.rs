@@ -12,8 +12,11 @@ mod receiver;
 #[path = "../process/signed.rs"]
 mod signed;
 
+mod details;
 mod manual;
+mod proxies;
 mod rules;
+mod tenants;
 
 use std::collections::BTreeMap;
 

@@ -14,6 +14,7 @@ fn without_values(event: &mut Value) {
     let record = &mut event["Records"][0];
     for place in [
         "/eventTime",
+        "/userIdentity/principalId",
         "/s3/configurationId",
         "/s3/bucket/ownerIdentity/principalId",
         "/s3/object/sequencer",

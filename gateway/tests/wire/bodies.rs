@@ -81,3 +81,86 @@ async fn xml_of_any_library_deletes_what_it_names() {
     world.expect_absent("/bucket/%F0%9F%98%80").await;
     world.stop().await;
 }
+
+/// s3s skips all of these, which would leave an empty filter, remove a retention or drop a part.
+#[tokio::test(flavor = "multi_thread")]
+async fn content_that_would_be_skipped_is_malformed() {
+    let world = World::with_bucket().await;
+    world.store("/bucket/k", "x").await;
+    let rule = |filter: &str| {
+        format!(
+            "<LifecycleConfiguration><Rule><Status>Enabled</Status>{filter}<Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>"
+        )
+    };
+    let lifecycle = [
+        ("<Filter>logs/</Filter>", "<Filter>"),
+        ("<Filter><![CDATA[logs/]]></Filter>", "<Filter>"),
+        ("<Filter>logs/<Prefix/></Filter>", "<Filter>"),
+        ("<Filter><And>logs/</And></Filter>", "<And>"),
+        ("<Filter Prefix=\"logs/\"/>", "`Prefix`"),
+        ("<Filter/>logs/", "<Rule>"),
+        (
+            "<Filter><Prefix><Prefix>logs/</Prefix></Prefix></Filter>",
+            "",
+        ),
+        (
+            "<Filter/><DelMarkerExpiration><Days>1</Days></DelMarkerExpiration>",
+            "<DelMarkerExpiration>",
+        ),
+    ];
+    let lifecycle = lifecycle.map(|(filter, named)| ("/bucket?lifecycle", rule(filter), named));
+    let others = [
+        (
+            "/bucket?notification",
+            "<NotificationConfiguration>x</NotificationConfiguration>",
+            "<NotificationConfiguration>",
+        ),
+        (
+            "/bucket?notification",
+            "<NotificationConfiguration><Queueconfiguration/></NotificationConfiguration>",
+            "<QueueConfiguration>?",
+        ),
+        (
+            "/bucket?tagging",
+            "<Tagging><TagSet>a=1</TagSet></Tagging>",
+            "<TagSet>",
+        ),
+        (
+            "/bucket?tagging",
+            "<Tagging><TagSet/></Tagging>a=1",
+            "outside",
+        ),
+        (
+            "/bucket?logging",
+            "<BucketLoggingStatus>logs</BucketLoggingStatus>",
+            "<BucketLoggingStatus>",
+        ),
+        (
+            "/bucket?publicAccessBlock",
+            "<PublicAccessBlockConfiguration><BlockPublicAcl>true</BlockPublicAcl></PublicAccessBlockConfiguration>",
+            "<BlockPublicAcls>?",
+        ),
+        (
+            "/bucket/k?retention",
+            "<Retention>COMPLIANCE</Retention>",
+            "<Retention>",
+        ),
+        (
+            "/bucket/k?retention",
+            "<Retention><mode>COMPLIANCE</mode></Retention>",
+            "<mode>",
+        ),
+    ];
+    let others = others.map(|(uri, xml, named)| (uri, xml.to_owned(), named));
+    for (uri, xml, named) in lifecycle.into_iter().chain(others) {
+        let reply = world.put(uri).body(xml.clone()).send().await;
+        reply.refused(400, "MalformedXML");
+        let message = reply
+            .one("Message")
+            .replace("&lt;", "<")
+            .replace("&gt;", ">");
+        assert!(message.contains(named), "{xml}: {message}");
+    }
+    assert_eq!(world.get("/bucket?lifecycle").send().await.status, 404);
+    world.stop().await;
+}

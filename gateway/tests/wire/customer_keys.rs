@@ -126,3 +126,58 @@ async fn a_part_must_have_the_key_of_its_upload() {
     .await;
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn blocked_encryption_type_rejects_new_objects_only() {
+    let world = World::with_bucket().await;
+    let (body, customer) = (noise(100), Kind::Customer(1));
+    store(&world, "/bucket/old", &body, customer).await;
+    let upload = writing(world.post("/bucket/big?uploads"), customer)
+        .send()
+        .await;
+    let part = format!(
+        "/bucket/big?partNumber=1&uploadId={}",
+        upload.one("UploadId")
+    );
+    let configure = |default: &str, blocked: &str| {
+        world.put("/bucket?encryption").body(format!(
+            "<ServerSideEncryptionConfiguration><Rule>{default}<BlockedEncryptionTypes><EncryptionType>{blocked}</EncryptionType></BlockedEncryptionTypes></Rule></ServerSideEncryptionConfiguration>"
+        ))
+    };
+    assert_eq!(configure("", "SSE-C").send().await.status, 200);
+    assert_eq!(
+        world
+            .get("/bucket?encryption")
+            .send()
+            .await
+            .one("EncryptionType"),
+        "SSE-C"
+    );
+    for call in [
+        world.put("/bucket/new"),
+        copying(world.put("/bucket/new"), "/bucket/old", customer),
+        world.post("/bucket/new?uploads"),
+        world.put(&part),
+    ] {
+        writing(call, customer)
+            .send()
+            .await
+            .refused(403, "AccessDenied");
+    }
+    expect(&world, "/bucket/old", &body, customer).await;
+    store(&world, "/bucket/plain", &body, Kind::Plain).await;
+    configure("", "SSE-S3")
+        .send()
+        .await
+        .refused(400, "MalformedXML");
+
+    let default = "<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault>";
+    assert_eq!(configure(default, "NONE").send().await.status, 200);
+    let read = world.get("/bucket?encryption").send().await;
+    assert_eq!(
+        [read.one("SSEAlgorithm"), read.one("EncryptionType")],
+        ["AES256", "NONE"]
+    );
+    store(&world, "/bucket/new", &body, customer).await;
+    world.stop().await;
+}

@@ -98,6 +98,10 @@ impl Form {
     }
 
     async fn post_to(self, world: &World, uri: &str) -> Reply {
+        self.request(world, uri).send().await
+    }
+
+    fn request<'a>(self, world: &'a World, uri: &str) -> Call<'a> {
         let mut body = Vec::new();
         for (name, value) in &self.fields {
             body.extend_from_slice(
@@ -115,8 +119,6 @@ impl Form {
             .with("content-type", "multipart/form-data; boundary=X")
             .pieces(body, 10_000)
             .payload(Payload::Anonymous)
-            .send()
-            .await
     }
 }
 
@@ -491,5 +493,56 @@ async fn a_form_may_tag_its_object() {
             .all("Key")
             .is_empty()
     );
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn form_without_credentials_is_an_anonymous_upload() {
+    let world = World::with_bucket().await;
+    let anonymous = |key: &str| Form {
+        fields: vec![("key".to_owned(), key.to_owned())],
+        file: b"picture".to_vec(),
+    };
+    anonymous("up/a")
+        .post(&world)
+        .await
+        .refused(403, "AccessDenied");
+    let policy = r#"{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:PutObject","Resource":"arn:aws:s3:::bucket/up/*"}}"#;
+    assert_eq!(
+        world.put("/bucket?policy").body(policy).send().await.status,
+        204
+    );
+    assert_eq!(anonymous("up/a").post(&world).await.status, 204);
+    assert_eq!(world.get("/bucket/up/a").send().await.text(), "picture");
+    anonymous("elsewhere")
+        .post(&world)
+        .await
+        .refused(403, "AccessDenied");
+    for credential in ["AWSAccessKeyId", "X-Amz-Credential", "X-Amz-Signature"] {
+        let without_policy = anonymous("up/b").set(credential, ACCESS_KEY);
+        without_policy
+            .post(&world)
+            .await
+            .refused(403, "AccessDenied");
+    }
+    let fan_out = anonymous("up/b").set("x-minio-fanout-list", "{}");
+    fan_out.post(&world).await.refused(400, "NotImplemented");
+
+    let from = |origin| {
+        anonymous("up/b")
+            .request(&world, "/bucket")
+            .with("origin", origin)
+    };
+    from("https://app.example")
+        .send()
+        .await
+        .refused(403, "AccessDenied");
+    let cors = "<CORSConfiguration><CORSRule><AllowedOrigin>https://app.example</AllowedOrigin><AllowedMethod>POST</AllowedMethod></CORSRule></CORSConfiguration>";
+    world.store("/bucket?cors", cors).await;
+    for other in ["https://other.example", "null"] {
+        from(other).send().await.refused(403, "AccessDenied");
+    }
+    world.expect_absent("/bucket/up/b").await;
+    assert_eq!(from("https://app.example").send().await.status, 204);
     world.stop().await;
 }

@@ -13,6 +13,7 @@ mod checksums;
 mod client;
 mod cluster;
 mod compression;
+mod condition_keys;
 mod copies;
 mod cors;
 mod customer_keys;

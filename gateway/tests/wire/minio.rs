@@ -1,6 +1,12 @@
 //! What only MinIO's own tools ask for: what is not there is refused by name, with what to use here.
 
-use crate::world::{Payload, World};
+use minikv::auth::caller::Caller;
+use minikv::auth::principal::Principal;
+use minikv::object::requester::Requester;
+use minikv::ops::{WatchObjects, watch_objects};
+use minikv::tenancy::bucket::BucketRef;
+
+use crate::world::{ACCESS_KEY, Payload, World};
 
 /// `mc admin` and `mc support` read JSON, and never hear of a missing bucket.
 #[tokio::test(flavor = "multi_thread")]
@@ -86,5 +92,128 @@ async fn replication_of_a_minio_server_is_refused_and_points_to_import() {
         assert!(reply.header("x-minio-error-desc").contains("replication"));
     }
     world.expect_absent("/bucket/key").await;
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn extensions_of_minios_clients_are_rejected_by_name() {
+    let world = World::with_bucket().await;
+    world.store("/bucket/k", "x").await;
+    let versioning = |element: &str| {
+        let xml = format!(
+            "<VersioningConfiguration><Status>Enabled</Status>{element}</VersioningConfiguration>"
+        );
+        world.put("/bucket?versioning").body(xml)
+    };
+    let (snowball, force) = ("x-amz-meta-snowball-auto-extract", "x-minio-force-delete");
+    for (call, name) in [
+        (world.put("/bucket/a.tar").with(snowball, "true"), snowball),
+        (
+            world.post("/bucket/a.tar?uploads").with(snowball, "True"),
+            snowball,
+        ),
+        (world.delete("/bucket/k").with(force, "true"), force),
+        (world.delete("/bucket").with(force, "true"), force),
+        (
+            world.get("/bucket/k").with("x-minio-extract", "true"),
+            "x-minio-extract",
+        ),
+        (world.put("/bucket?replication-reset"), "replication-reset"),
+        (world.get("/bucket?replication-check"), "replication-check"),
+        (
+            versioning("<ExcludedPrefixes><Prefix>tmp/</Prefix></ExcludedPrefixes>"),
+            "ExcludedPrefixes",
+        ),
+        (
+            versioning("<ExcludeFolders>true</ExcludeFolders>"),
+            "ExcludeFolders",
+        ),
+        (versioning("<MFADelete>Enabled</MFADelete>"), "MFA delete"),
+    ] {
+        let reply = call.send().await;
+        assert!(
+            [400, 409].contains(&reply.status),
+            "{name}: {}",
+            reply.text()
+        );
+        assert!(reply.one("Message").contains(name), "{}", reply.text());
+    }
+    assert_eq!(world.get("/bucket").send().await.all("Key"), ["k"]);
+    assert!(
+        world
+            .get("/bucket?versioning")
+            .send()
+            .await
+            .all("Status")
+            .is_empty()
+    );
+    let harmless =
+        versioning("<ExcludeFolders>false</ExcludeFolders><MFADelete>Disabled</MFADelete>");
+    assert_eq!(harmless.send().await.status, 200);
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn listing_shows_metadata_and_tags_that_the_caller_may_read() {
+    let world = World::with_bucket().await;
+    for key in ["/bucket/open", "/bucket/secret"] {
+        let put = world.put(key).with("x-amz-meta-camera-model", &key[8..]);
+        assert_eq!(
+            put.with("x-amz-tagging", "a=b%20c").send().await.status,
+            200
+        );
+    }
+    let policy = r#"{"Statement":[{"Effect":"Allow","Principal":"*","Action":["s3:List*","s3:GetObject"],
+        "Resource":["arn:aws:s3:::bucket","arn:aws:s3:::bucket/open"]}]}"#;
+    assert_eq!(
+        world.put("/bucket?policy").body(policy).send().await.status,
+        204
+    );
+    for kind in ["list-type=2", "versions"] {
+        let uri = format!("/bucket?{kind}&metadata=true");
+        let all = world.get(&uri).send().await;
+        assert_eq!(all.all("X-Amz-Meta-Camera-Model"), ["open", "secret"]);
+        assert_eq!(all.all("UserTags"), ["a=b%20c"; 2]);
+        let some = world.get(&uri).payload(Payload::Anonymous).send().await;
+        assert_eq!(some.all("X-Amz-Meta-Camera-Model"), ["open"]);
+        assert!(some.all("UserTags").is_empty());
+        let plain = world.get(&format!("/bucket?{kind}")).send().await;
+        assert!(!plain.text().contains("UserMetadata"));
+    }
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watch_hides_requester_and_metadata_from_a_caller_who_may_only_list() {
+    let world = World::with_bucket().await;
+    let policy = r#"{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:ListBucket","Resource":"arn:aws:s3:::bucket"}}"#;
+    assert_eq!(
+        world.put("/bucket?policy").body(policy).send().await.status,
+        204
+    );
+    for (who, sees) in [
+        (Principal::root(ACCESS_KEY), true),
+        ((**Principal::nobody()).clone(), false),
+    ] {
+        let request = WatchObjects {
+            bucket: BucketRef::named("bucket"),
+            prefix: String::new(),
+            after: None,
+        };
+        let caller = Caller::alone(who);
+        let mut watch = watch_objects(&world.ops, &caller, request).await.unwrap();
+        world.store("/bucket/k", "x").await;
+        let change = loop {
+            let mut page = watch.next(&world.ops).await.unwrap().unwrap();
+            if let Some(found) = page.changes.pop() {
+                break found.change;
+            }
+        };
+        assert_eq!(
+            Requester::decode(&change.origin).principal == ACCESS_KEY,
+            sees
+        );
+        assert_eq!(!change.meta.is_empty(), sees);
+    }
     world.stop().await;
 }

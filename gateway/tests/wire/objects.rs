@@ -650,3 +650,42 @@ async fn an_object_that_is_overwritten_while_it_is_read_is_never_missing() {
     futures::join!(overwriter, readers);
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn headers_are_returned_in_the_encoding_they_were_sent_in() {
+    let world = World::with_bucket().await;
+    let sent: [(&str, &[u8]); 3] = [
+        (
+            "content-disposition",
+            b"attachment; filename=\"men\xfc.txt\"",
+        ),
+        ("content-type", b"text/plain; name=\xe4"),
+        ("cache-control", "x=ü".as_bytes()),
+    ];
+    // The test client cannot sign Latin-1.
+    let policy = r#"{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:PutObject","Resource":"arn:aws:s3:::bucket/k"}}"#;
+    assert_eq!(
+        world.put("/bucket?policy").body(policy).send().await.status,
+        204
+    );
+    let put = world
+        .put("/bucket/k")
+        .payload(crate::world::Payload::Anonymous);
+    let put = put.with("x-amz-meta-a", b"\xe4");
+    let put = sent
+        .iter()
+        .fold(put, |put, (name, value)| put.with(name, value));
+    assert_eq!(put.send().await.status, 200);
+    let copy = world
+        .put("/bucket/copy")
+        .with("x-amz-copy-source", "bucket/k");
+    assert_eq!(copy.send().await.status, 200);
+    for key in ["/bucket/k", "/bucket/copy"] {
+        let head = world.head(key).send().await;
+        for (name, value) in sent {
+            assert_eq!(head.headers[name].as_bytes(), value, "{name}");
+        }
+        assert_eq!(head.header("x-amz-meta-a"), "=?UTF-8?B?w6Q=?=");
+    }
+    world.stop().await;
+}

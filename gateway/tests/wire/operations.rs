@@ -265,7 +265,10 @@ async fn every_operation_of_s3_answers_what_is_documented() {
             Refused => {
                 assert_eq!(
                     (reply.status, reply.code().as_str()),
-                    (400, "NotImplemented"),
+                    (
+                        if name == "RenameObject" { 501 } else { 400 },
+                        "NotImplemented"
+                    ),
                     "{said}"
                 );
                 let named = name.trim_end_matches("Configuration");

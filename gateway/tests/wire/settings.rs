@@ -136,10 +136,6 @@ async fn what_is_not_done_is_refused_by_name() {
             world.post("/bucket/key?select&select-type=2").body(xml),
             "SelectObjectContent",
         ),
-        (
-            world.put("/bucket/new?renameObject").body("x"),
-            "RenameObject",
-        ),
     ] {
         let reply = call.send().await;
         // Some SDKs repeat every 5xx.
@@ -149,6 +145,11 @@ async fn what_is_not_done_is_refused_by_name() {
             "{name}: {}",
             reply.text()
         );
+    }
+    // Mountpoint takes only 501 to mean that renaming is unsupported.
+    let rename = || world.put("/bucket/new?renameObject");
+    for call in [rename(), rename().with("x-amz-rename-source", "key")] {
+        call.send().await.refused(501, "NotImplemented");
     }
     // S3 has no such method on these, and no other operation is executed instead.
     for call in [

@@ -7,7 +7,8 @@ use std::sync::LazyLock;
 use super::error::{Refusal, quoted, refusal};
 use super::json::Value;
 use super::pattern::Pattern;
-use super::{Kind, Syntax};
+use super::statement::Effect;
+use super::{Kind, Syntax, minio_actions};
 use crate::auth::action::{Action, Scope};
 use crate::object::nearest::nearest;
 
@@ -24,10 +25,35 @@ pub(super) struct Named {
     pub scopes: Vec<Scope>,
 }
 
+/// The value of `Action` or `NotAction`.
+pub(super) struct ActionList {
+    pub actions: Actions,
+    /// What its `admin:` entries stand for.
+    pub admin_actions: Actions,
+    /// Its `s3:` and `minikv:` entries.
+    pub named: Vec<Named>,
+    /// An entry matches nothing but `SINCE_VERSION_7`.
+    pub has_minio_action: bool,
+}
+
+/// Actions of MinIO that builds before cluster version 7 reject. They allow nothing.
+const SINCE_VERSION_7: [&str; 2] = ["s3:headbucket", DELETE_CORS];
+const DELETE_CORS: &str = "s3:deletebucketcors";
+
 const INVALID: &str = "Policy has invalid action";
 const WRITE: &str = "write an action like \"s3:GetObject\", or a list of them";
 
 impl Actions {
+    pub const NONE: Actions = Actions(0);
+
+    pub fn with(self, action: Action) -> Actions {
+        self.union(Actions(1 << action as u32))
+    }
+
+    pub fn union(self, other: Actions) -> Actions {
+        Actions(self.0 | other.0)
+    }
+
     pub fn has(self, action: Action) -> bool {
         self.0 & (1 << action as u32) != 0
     }
@@ -38,20 +64,57 @@ impl Actions {
         let all = Action::ALL.iter().filter(is_of_kind);
         Actions(all.fold(0, |bits, action| bits | 1 << *action as u32) & !self.0)
     }
+}
 
-    pub fn read(value: &Value, kind: Kind<'_>) -> Result<(Actions, Vec<Named>), Refusal> {
-        let (mut actions, mut all) = (Actions(0), Vec::new());
+impl ActionList {
+    /// `effect`: what the statement does to the listed actions.
+    pub fn read(
+        value: &Value,
+        kind: Kind<'_>,
+        syntax: Syntax,
+        effect: Effect,
+    ) -> Result<ActionList, Refusal> {
+        let mut list = ActionList {
+            actions: Actions::NONE,
+            admin_actions: Actions::NONE,
+            named: Vec::new(),
+            has_minio_action: false,
+        };
         for (at, text) in value.texts(INVALID, WRITE)? {
-            let (found, scopes) =
-                read_one(text, kind).map_err(|advice| refusal(at, INVALID, advice))?;
-            actions.0 |= found.0;
-            all.push(Named {
+            let pattern = Pattern::read(text, 0, Syntax::Plain);
+            let pattern = pattern.map_err(|_| refusal(at, INVALID, WRITE))?;
+            let pattern = pattern.ignoring_case();
+            if syntax == Syntax::Minio && minio_actions::is_of_minio(text) {
+                let mapped = minio_actions::of_admin(&pattern, effect);
+                list.admin_actions = list.admin_actions.union(mapped);
+                continue;
+            }
+            let (mut actions, mut scopes) = known(&pattern, kind);
+            if scopes.is_empty() {
+                if !SINCE_VERSION_7
+                    .iter()
+                    .any(|name| pattern.matches_text(name))
+                {
+                    return Err(refusal(at, INVALID, unknown(text, kind)));
+                }
+                list.has_minio_action = true;
+                scopes.push(Bucket);
+                // Deleting CORS rules needs the action for putting them.
+                if effect == Effect::Deny && pattern.matches_text(DELETE_CORS) {
+                    actions = actions.with(Action::PutBucketCors);
+                }
+            }
+            list.actions = list.actions.union(actions);
+            list.named.push(Named {
                 at,
-                actions: found,
+                actions,
                 scopes,
             });
         }
-        Ok((actions, all))
+        if syntax == Syntax::Minio {
+            list.actions = minio_actions::with_implied(list.actions, effect);
+        }
+        Ok(list)
     }
 }
 
@@ -65,9 +128,8 @@ static NAMES: LazyLock<Vec<(String, Option<Action>, Scope)>> = LazyLock::new(|| 
         .collect()
 });
 
-fn read_one(text: &str, kind: Kind<'_>) -> Result<(Actions, Vec<Scope>), String> {
-    let pattern = Pattern::read(text, 0, Syntax::Plain).map_err(|_| WRITE.to_owned())?;
-    let pattern = pattern.ignoring_case();
+/// The actions that a pattern matches, and the scope of each match.
+fn known(pattern: &Pattern, kind: Kind<'_>) -> (Actions, Vec<Scope>) {
     let (mut actions, mut scopes) = (Actions(0), Vec::new());
     for (name, action, scope) in NAMES.iter() {
         let is_of_kind = kind == Kind::User || name.starts_with("s3:");
@@ -77,10 +139,7 @@ fn read_one(text: &str, kind: Kind<'_>) -> Result<(Actions, Vec<Scope>), String>
         actions.0 |= action.map_or(0, |action| 1 << action as u32);
         scopes.push(*scope);
     }
-    match scopes.is_empty() {
-        true => Err(unknown(text, kind)),
-        false => Ok((actions, scopes)),
-    }
+    (actions, scopes)
 }
 
 fn unknown(text: &str, kind: Kind<'_>) -> String {
@@ -93,10 +152,10 @@ fn unknown(text: &str, kind: Kind<'_>) -> String {
                 "{text_shown} is not done to buckets; put it into the policy of a user"
             );
         }
-        "admin" => {
+        _ if minio_actions::is_of_minio(text) && !is_bucket => {
             return format!(
-                "{text_shown} is an action of MinIO; here they are minikv:ReadStatus, minikv:ManageUsers and others \
-                 (docs/access.md)"
+                "{text_shown} is accepted only in MinIO's dialect (minikv policy put --dialect minio); administrative actions here are \
+                 minikv:ReadStatus, minikv:ManageUsers and others (docs/access.md)"
             );
         }
         "s3" | "minikv" => {}

@@ -140,7 +140,7 @@ pub(super) fn read(value: &Value, syntax: Syntax) -> Result<Vec<Condition>, Refu
         let operator = Operator::read(name)
             .map_err(|advice| refusal(*at, format!("Invalid Condition type : {name}"), advice))?;
         for Member { at, name, value } in members(value)? {
-            let key = keys::read(name)
+            let key = keys::read(name, syntax)
                 .map_err(|advice| refusal(*at, "Policy has an invalid condition key", advice))?;
             let values = operator.test.read_values(value, syntax)?;
             all.push(Condition {
@@ -306,22 +306,29 @@ impl Condition {
             // Of several values, which such a condition is not made for, one that matches is enough.
             None if found.is_empty() => is_negated || if_exists,
             None => is_fulfilled(Match::any(
-                found
-                    .iter()
-                    .map(|value| self.values.match_one(value, request)),
+                found.iter().map(|value| self.match_one(value, request)),
             )),
             // Values that are all empty count as none.
             Some(several) if found.iter().all(|value| value.is_empty()) => several == Several::All,
             Some(several) => {
                 let mut each = found
                     .iter()
-                    .map(|value| is_fulfilled(self.values.match_one(value, request)));
+                    .map(|value| is_fulfilled(self.match_one(value, request)));
                 match several {
                     Several::All => each.all(|holds| holds),
                     Several::Any => each.any(|holds| holds),
                 }
             }
         }
+    }
+
+    fn match_one(&self, value: &str, request: &Request<'_>) -> Match {
+        let as_it_is = self.values.match_one(value, request);
+        if as_it_is == Match::Yes || self.key != "s3:x-amz-copy-source" {
+            return as_it_is;
+        }
+        // Clients send the source with or without a leading slash, so policies are written both ways.
+        self.values.match_one(&format!("/{value}"), request)
     }
 
     /// Whether it is about listings alone. Other requests lack the key, so they would be refused, or let in, without regard to

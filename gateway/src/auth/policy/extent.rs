@@ -23,13 +23,13 @@ impl Policy {
             one.effect == Effect::Allow
                 && one.principals.is_none()
                 && one.conditions.is_empty()
-                && !one.is_elsewhere
-                && one.resources.are_all(action)
+                && (one.admin_actions.has(action)
+                    || (!one.is_elsewhere && one.resources.are_all(action, self.dialect)))
         })
     }
 
     fn about(&self, action: Action) -> impl Iterator<Item = &Statement> {
         let statements = self.statements.iter();
-        statements.filter(move |one| one.actions.has(action))
+        statements.filter(move |one| one.actions.has(action) || one.admin_actions.has(action))
     }
 }

@@ -7,6 +7,7 @@
 
 use crate::object::nearest::nearest;
 
+use super::Syntax;
 use super::error::quoted;
 
 /// Where a key's value comes from.
@@ -50,7 +51,7 @@ pub const KEYS: &[(&str, Source)] = &[
     ("aws:TokenIssueTime", FromRequest),
     ("aws:UserAgent", FromRequest),
     ("s3:ExistingObjectTag/", FromRequest),
-    // false for the parts of an upload, true for what makes an object.
+    // false for the start and the parts of an upload, true for what creates an object.
     ("s3:ObjectCreationOperation", FromRequest),
     ("s3:RequestObjectTag/", FromRequest),
     ("s3:RequestObjectTagKeys", FromRequest),
@@ -76,7 +77,7 @@ pub const KEYS: &[(&str, Source)] = &[
     ("s3:versionid", FromRequest),
     ("s3:x-amz-acl", FromRequest),
     ("s3:x-amz-content-sha256", FromRequest),
-    // /BUCKET/KEY
+    // BUCKET/KEY
     ("s3:x-amz-copy-source", FromRequest),
     ("s3:x-amz-grant-full-control", FromRequest),
     ("s3:x-amz-grant-read", FromRequest),
@@ -134,9 +135,21 @@ pub const KEYS: &[(&str, Source)] = &[
     ("s3:isReplicationPauseRequest", Nobody),
 ];
 
+/// Prefixes of MinIO's keys for identity providers, groups and STS. No request has a value for them.
+const OF_MINIO: [&str; 5] = ["jwt:", "ldap:", "sts:", "svc:", "aws:groups"];
+
 /// In small letters, as requests are asked for it. The error says what to write.
-pub(super) fn read(written: &str) -> Result<String, String> {
+pub(super) fn read(written: &str, syntax: Syntax) -> Result<String, String> {
     let key = written.to_ascii_lowercase();
+    if syntax == Syntax::Minio {
+        // MinIO's user id is the user's name.
+        if key == "aws:userid" {
+            return Ok("aws:username".to_owned());
+        }
+        if OF_MINIO.iter().any(|prefix| key.starts_with(prefix)) {
+            return Ok(key);
+        }
+    }
     let is_known = KEYS.iter().any(|(name, _)| {
         let name = name.to_ascii_lowercase();
         match name.ends_with('/') {

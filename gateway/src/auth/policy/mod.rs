@@ -14,10 +14,13 @@
 mod actions;
 pub mod builtin;
 mod conditions;
+mod dialect;
 mod error;
+mod exposure;
 mod extent;
 mod json;
 pub mod keys;
+mod minio_actions;
 mod pattern;
 mod principals;
 mod public;
@@ -30,6 +33,7 @@ mod values;
 
 use crate::object::text;
 
+pub use dialect::Dialect;
 pub use error::PolicyError;
 pub use request::{Facts, NoFacts, Question, Resource, Who};
 
@@ -67,17 +71,31 @@ pub enum Verdict {
 enum Syntax {
     Plain,
     WithVariables,
+    /// With variables in every version, and with MinIO's names.
+    Minio,
 }
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct Policy {
     text: String,
     statements: Vec<Statement>,
+    dialect: Dialect,
+    /// It spells `Id` as MinIO does.
+    has_minio_id: bool,
 }
 
 impl Policy {
-    /// Reads a policy, whatever editor saved it.
+    /// Reads a policy in AWS's dialect, whatever editor saved it.
     pub fn parse(bytes: &[u8], kind: Kind<'_>) -> Result<Policy, PolicyError> {
+        Policy::parse_in(bytes, kind, Dialect::Aws)
+    }
+
+    /// Reads the policy of a user or of an access key. Only those can have another dialect than AWS's.
+    pub fn parse_user(bytes: &[u8], dialect: Dialect) -> Result<Policy, PolicyError> {
+        Policy::parse_in(bytes, Kind::User, dialect)
+    }
+
+    fn parse_in(bytes: &[u8], kind: Kind<'_>, dialect: Dialect) -> Result<Policy, PolicyError> {
         if bytes.len() > LONGEST {
             let advice = format!(
                 "it has {} bytes and may have {LONGEST}; use wildcards, or fewer statements",
@@ -87,11 +105,19 @@ impl Policy {
             return Err(refusal(0, message, advice).in_text(""));
         }
         let text = text::read(bytes, text::Syntax::Json)?;
-        let statements = read(&text, kind).map_err(|refusal| refusal.in_text(&text))?;
-        Ok(Policy {
-            text: text.into_owned(),
-            statements,
-        })
+        read(&text, kind, dialect).map_err(|refusal| refusal.in_text(&text))
+    }
+
+    pub fn dialect(&self) -> Dialect {
+        self.dialect
+    }
+
+    /// Whether builds before cluster version 7 cannot read it, or would give it another meaning.
+    pub fn uses_minio_features(&self) -> bool {
+        let mut statements = self.statements.iter();
+        self.dialect == Dialect::Minio
+            || self.has_minio_id
+            || statements.any(|statement| statement.has_minio_action)
     }
 
     /// As it was put, but for a byte-order mark and line ends of Windows.
@@ -100,7 +126,7 @@ impl Policy {
     }
 
     pub fn says(&self, question: &Question<'_>) -> Verdict {
-        let request = Request::new(question);
+        let request = Request::new(question, self.dialect);
         let mut verdict = Verdict::Nothing;
         for (number, statement) in self.statements.iter().enumerate() {
             let reach = statement.reach(question.action, &request);
@@ -162,7 +188,11 @@ impl Policy {
 
     /// Whether an answer can depend on the tags of an object, so that they must be read first.
     pub fn asks_object_tags(&self) -> bool {
-        let asks = |key: &str| key.starts_with("s3:existingobjecttag/");
+        self.uses_key(|key| key.starts_with("s3:existingobjecttag/"))
+    }
+
+    /// Whether a condition or a variable has a key, in lower case, for which `asks` is true.
+    pub fn uses_key(&self, asks: fn(&str) -> bool) -> bool {
         self.statements.iter().any(|statement| {
             let mut conditions = statement.conditions.iter();
             let mut patterns = statement.resources.patterns();
@@ -178,7 +208,7 @@ impl Policy {
 
 const ELEMENTS: [&str; 3] = ["Version", "Id", "Statement"];
 
-fn read(text: &str, kind: Kind<'_>) -> Result<Vec<Statement>, Refusal> {
+fn read(text: &str, kind: Kind<'_>, dialect: Dialect) -> Result<Policy, Refusal> {
     if !text.trim_start().starts_with('{') {
         return Err(refusal(
             0,
@@ -197,6 +227,9 @@ fn read(text: &str, kind: Kind<'_>) -> Result<Vec<Statement>, Refusal> {
     let (mut syntax, mut statements) = (Syntax::Plain, None);
     for member in members {
         match (member.name.as_str(), &member.value.content) {
+            (_, Content::Null) if dialect == Dialect::Minio => {}
+            ("Version", Content::Text(version))
+                if version.is_empty() && dialect == Dialect::Minio => {}
             ("Version", Content::Text(version)) if version == "2012-10-17" => {
                 syntax = Syntax::WithVariables;
             }
@@ -208,8 +241,8 @@ fn read(text: &str, kind: Kind<'_>) -> Result<Vec<Statement>, Refusal> {
                     "write \"Version\": \"2012-10-17\"",
                 ));
             }
-            ("Id", Content::Text(_)) => {}
-            ("Id", _) => {
+            ("Id" | "ID", Content::Text(_)) => {}
+            ("Id" | "ID", _) => {
                 let message = "Invalid policy syntax";
                 return Err(refusal(member.value.at, message, "write Id as a text"));
             }
@@ -234,7 +267,14 @@ fn read(text: &str, kind: Kind<'_>) -> Result<Vec<Statement>, Refusal> {
         Content::Array(all) => all.as_slice(),
         _ => std::slice::from_ref(statements),
     };
-    let all = all.iter();
-    all.map(|one| Statement::read(one, text, kind, syntax))
-        .collect()
+    if dialect == Dialect::Minio {
+        syntax = Syntax::Minio;
+    }
+    let read = |one| Statement::read(one, text, kind, syntax);
+    Ok(Policy {
+        text: text.to_owned(),
+        statements: all.iter().map(read).collect::<Result<_, _>>()?,
+        dialect,
+        has_minio_id: members.iter().any(|member| member.name == "ID"),
+    })
 }

@@ -83,7 +83,7 @@ impl Pattern {
         let mut fixed = Vec::with_capacity(text.len());
         let mut rest = text;
         while let Some(first) = rest.bytes().next() {
-            if syntax == Syntax::WithVariables && rest.starts_with("${") {
+            if syntax != Syntax::Plain && rest.starts_with("${") {
                 let Some(end) = rest.find('}') else {
                     let advice = format!(
                         "the variable in {} has no end; write }} behind it, or ${{$}} for a dollar sign",
@@ -97,7 +97,7 @@ impl Pattern {
                     }
                     variable => {
                         parts.push(Part::Fixed(std::mem::take(&mut fixed)));
-                        parts.push(read_variable(variable, at)?);
+                        parts.push(read_variable(variable, at, syntax)?);
                     }
                 }
                 rest = &rest[end + 1..];
@@ -187,9 +187,53 @@ impl Pattern {
         places[..tokens.len()].contains(&true)
     }
 
+    /// A text that begins with `start` and has `filler` for each wildcard and variable. It matches if the pattern `can_begin` so.
+    pub fn example_below(&self, filler: char, start: &str) -> String {
+        let tokens = self.any_value();
+        // A wildcard within `start` stands for the rest of it.
+        let head = tokens.iter().take(start.len());
+        let skipped = head.take_while(|token| **token != Token::Many).count();
+        let mut text = start.as_bytes().to_vec();
+        for token in &tokens[skipped..] {
+            match token {
+                Token::Byte(byte) => text.push(*byte),
+                Token::One | Token::Many => text.extend(filler.to_string().bytes()),
+            }
+        }
+        String::from_utf8_lossy(&text).into_owned()
+    }
+
     /// Just `*`.
     pub fn is_anything(&self) -> bool {
         matches!(&*self.parts, [Part::Fixed(tokens)] if **tokens == [Token::Many])
+    }
+
+    /// Just `*/*`.
+    pub fn is_any_object(&self) -> bool {
+        let any = [Token::Many, Token::Byte(b'/'), Token::Many];
+        matches!(&*self.parts, [Part::Fixed(tokens)] if **tokens == any)
+    }
+
+    pub fn has_wildcards(&self) -> bool {
+        let is_wildcard = |token: &Token| !matches!(token, Token::Byte(_));
+        self.tokens_with(&[]).iter().any(is_wildcard)
+    }
+
+    /// A text that it matches: every wildcard and variable stands for `x`.
+    pub fn example(&self) -> Vec<u8> {
+        let byte = |token| match token {
+            Token::Byte(byte) => byte,
+            Token::One | Token::Many => b'x',
+        };
+        self.tokens_with(&[Token::One])
+            .into_iter()
+            .map(byte)
+            .collect()
+    }
+
+    /// Whether it matches a text if every variable stands for `x`.
+    pub fn matches_example(&self, text: &[u8]) -> bool {
+        run(&self.tokens_with(&[Token::Byte(b'x')]), text)
     }
 
     /// Neither wildcards nor variables.
@@ -209,9 +253,14 @@ impl Pattern {
     }
 
     fn any_value(&self) -> Vec<Token> {
+        self.tokens_with(&[Token::Many])
+    }
+
+    /// Its tokens, with `variable` in place of each variable.
+    fn tokens_with(&self, variable: &[Token]) -> Vec<Token> {
         let parts = self.parts.iter().flat_map(|part| match part {
             Part::Fixed(tokens) => tokens.as_slice(),
-            Part::Variable { .. } => &[Token::Many],
+            Part::Variable { .. } => variable,
         });
         parts.copied().collect()
     }
@@ -242,7 +291,7 @@ impl Pattern {
 const INVALID_VARIABLE: &str = "Policy has an invalid variable";
 
 /// What stands between `${` and `}`.
-fn read_variable(text: &str, at: usize) -> Result<Part, Refusal> {
+fn read_variable(text: &str, at: usize, syntax: Syntax) -> Result<Part, Refusal> {
     let (name, default) = match text.split_once(',') {
         None => (text, None),
         Some((name, default)) => {
@@ -258,7 +307,8 @@ fn read_variable(text: &str, at: usize) -> Result<Part, Refusal> {
             (name, Some(default.to_owned()))
         }
     };
-    let key = keys::read(name.trim()).map_err(|advice| refusal(at, INVALID_VARIABLE, advice))?;
+    let key =
+        keys::read(name.trim(), syntax).map_err(|advice| refusal(at, INVALID_VARIABLE, advice))?;
     Ok(Part::Variable { key, default })
 }
 

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::Dialect;
 use crate::auth::action::Action;
 
 pub struct Question<'a> {
@@ -60,17 +61,25 @@ pub(super) struct Request<'a> {
     facts: &'a dyn Facts,
     /// What follows `arn:aws:s3:::`. None: nothing of S3's.
     pub path: Option<Cow<'a, str>>,
+    /// `BUCKET/`, which MinIO's dialect matches in requests that are about no object.
+    pub minio_path: Option<String>,
+    action: Action,
 }
 
 impl<'a> Request<'a> {
-    pub fn new(question: &Question<'a>) -> Request<'a> {
+    pub fn new(question: &Question<'a>, dialect: Dialect) -> Request<'a> {
         let path = match question.resource {
             Resource::Service if !question.action.name().starts_with("s3:") => None,
             Resource::Service => Some(Cow::Borrowed("")),
             Resource::Bucket(bucket) => Some(Cow::Borrowed(bucket)),
             Resource::Object { bucket, key } => Some(Cow::Owned([bucket, "/", key].concat())),
         };
+        let is_object = matches!(question.resource, Resource::Object { .. });
+        let of_bucket = path.as_ref();
+        let of_bucket = of_bucket.filter(|_| dialect == Dialect::Minio && !is_object);
         Request {
+            minio_path: of_bucket.map(|path| format!("{path}/")),
+            action: question.action,
             who: question.who,
             facts: question.facts,
             path,
@@ -87,6 +96,7 @@ impl<'a> Request<'a> {
             | "aws:userid"
             | "aws:username" => self.of_caller(key).map(|value| vec![value]),
             "aws:viaawsservice" => Some(vec![Cow::Borrowed("false")]),
+            "s3:objectcreationoperation" if self.action != Action::PutObject => None,
             _ => self.facts.get(key),
         };
         values.filter(|values| !values.is_empty())

@@ -4,7 +4,7 @@ use super::error::{Refusal, quoted, refusal};
 use super::json::Value;
 use super::pattern::{Match, Pattern};
 use super::request::Request;
-use super::{Kind, Syntax};
+use super::{Dialect, Kind, Syntax};
 use crate::auth::action::{Action, Scope};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -22,11 +22,16 @@ const INVALID: &str = "Policy has invalid resource";
 const WRITE: &str = "write \"arn:aws:s3:::BUCKET\" for a bucket, \"arn:aws:s3:::BUCKET/*\" for its objects, or both";
 
 impl Resources {
+    pub const NONE: Resources = Resources(Vec::new());
+
     pub fn read(value: &Value, kind: Kind<'_>, syntax: Syntax) -> Result<Resources, Refusal> {
         let mut all = Vec::new();
         for (at, text) in value.texts(INVALID, WRITE)? {
             if text == "*" {
                 all.push(Named::Everything);
+                continue;
+            }
+            if syntax == Syntax::Minio && text.starts_with("arn:minio:kms:") {
                 continue;
             }
             let Some(path) = path_of(text) else {
@@ -54,8 +59,32 @@ impl Resources {
         Match::any(self.0.iter().map(|named| match (named, &request.path) {
             (Named::Everything, _) => Match::Yes,
             (Named::Path(_), None) => Match::No,
-            (Named::Path(pattern), Some(path)) => pattern.matches(path, request),
+            (Named::Path(pattern), Some(path)) => match &request.minio_path {
+                None => pattern.matches(path, request),
+                // MinIO matches `BUCKET/`, or compares the name without wildcards.
+                Some(with_slash) => match pattern.matches(with_slash, request) {
+                    Match::No if !pattern.has_wildcards() => pattern.matches(path, request),
+                    matched => matched,
+                },
+            },
         }))
+    }
+
+    /// Compares the dialects on one example bucket for each pattern.
+    pub fn cover_same_buckets_in_both_dialects(&self) -> bool {
+        let agree = |bucket: &[u8]| {
+            let with_slash = [bucket, b"/"].concat();
+            let in_aws = |one: &Pattern| one.matches_example(bucket);
+            let in_minio = |one: &Pattern| {
+                one.matches_example(&with_slash) || (!one.has_wildcards() && in_aws(one))
+            };
+            self.patterns().any(in_aws) == self.patterns().any(in_minio)
+        };
+        self.0.contains(&Named::Everything)
+            || self.patterns().all(|pattern| {
+                let example = pattern.example();
+                example.split(|byte| *byte == b'/').take(1).all(agree)
+            })
     }
 
     /// Whether any of them can be this bucket (`Scope::Bucket`), or an object in it.
@@ -67,10 +96,14 @@ impl Resources {
     }
 
     /// Whether they are everything that this action can be done to.
-    pub fn are_all(&self, action: Action) -> bool {
+    pub fn are_all(&self, action: Action, dialect: Dialect) -> bool {
         self.0.iter().any(|named| match named {
             Named::Everything => true,
-            Named::Path(pattern) => action.name().starts_with("s3:") && pattern.is_anything(),
+            Named::Path(pattern) => {
+                let is_all =
+                    pattern.is_anything() || (dialect == Dialect::Minio && pattern.is_any_object());
+                action.name().starts_with("s3:") && is_all
+            }
         })
     }
 

@@ -1,6 +1,6 @@
 //! One statement of a policy.
 
-use super::actions::Actions;
+use super::actions::{ActionList, Actions};
 use super::conditions::{self, Condition};
 use super::error::{Refusal, place, quoted, refusal};
 use super::json::{Content, Value};
@@ -18,6 +18,15 @@ pub(super) enum Effect {
     Deny,
 }
 
+impl Effect {
+    fn opposite(self) -> Effect {
+        match self {
+            Effect::Allow => Effect::Deny,
+            Effect::Deny => Effect::Allow,
+        }
+    }
+}
+
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Statement {
     pub sid: Option<String>,
@@ -27,6 +36,10 @@ pub(super) struct Statement {
     /// None: the user that has the policy.
     pub principals: Option<Principals>,
     pub actions: Actions,
+    /// What MinIO's `admin:` actions stand for. Resources do not restrict them.
+    pub admin_actions: Actions,
+    /// It names an action that builds before cluster version 7 reject.
+    pub has_minio_action: bool,
     pub resources: Resources,
     /// `NotResource`
     pub is_elsewhere: bool,
@@ -52,19 +65,33 @@ impl Statement {
         kind: Kind<'_>,
         syntax: Syntax,
     ) -> Result<Statement, Refusal> {
-        let found = Elements::of(value)?;
+        let found = Elements::of(value, syntax)?;
         let effect = found.effect()?;
-        let principals = found.principals(kind, effect)?;
+        let principals = found.principals(kind, effect, syntax)?;
 
-        let (actions, named) = match found.either("Action", "NotAction")? {
-            (value, false) => Actions::read(value, kind)?,
-            (value, true) => {
-                let (actions, _) = Actions::read(value, kind)?;
-                (actions.all_but(kind), Vec::new())
-            }
+        let (value_of_action, is_negated) = found.either("Action", "NotAction")?;
+        let on_listed = if is_negated {
+            effect.opposite()
+        } else {
+            effect
         };
-        let (value_of_resource, is_elsewhere) = found.either("Resource", "NotResource")?;
-        let resources = Resources::read(value_of_resource, kind, syntax)?;
+        let ActionList {
+            mut actions,
+            mut admin_actions,
+            mut named,
+            has_minio_action,
+        } = ActionList::read(value_of_action, kind, syntax, on_listed)?;
+        let needs_resources = is_negated || !named.is_empty();
+        if is_negated {
+            actions = actions.union(admin_actions).all_but(kind);
+            (admin_actions, named) = (Actions::NONE, Vec::new());
+        }
+        let (resources, is_elsewhere) = if needs_resources {
+            let (value, is_elsewhere) = found.either("Resource", "NotResource")?;
+            (Resources::read(value, kind, syntax)?, is_elsewhere)
+        } else {
+            (Resources::NONE, false)
+        };
         if let Kind::Bucket(bucket) = kind
             && !is_elsewhere
         {
@@ -105,6 +132,8 @@ impl Statement {
             effect,
             principals,
             actions,
+            admin_actions,
+            has_minio_action,
             resources,
             is_elsewhere,
             conditions,
@@ -113,14 +142,15 @@ impl Statement {
 
     /// Whether it is about this request, and how it reaches the caller.
     pub fn reach(&self, action: Action, request: &Request<'_>) -> Reach {
-        if !self.actions.has(action) {
+        let is_admin = self.admin_actions.has(action);
+        if !is_admin && !self.actions.has(action) {
             return Reach::No;
         }
         let reach = match &self.principals {
             None => Reach::Yes,
             Some(principals) => principals.reach(request.who),
         };
-        if reach == Reach::No || !self.is_about(request) {
+        if reach == Reach::No || !(is_admin || self.is_about(request)) {
             return Reach::No;
         }
         let mut conditions = self.conditions.iter();
@@ -155,7 +185,7 @@ struct Elements<'a> {
 }
 
 impl<'a> Elements<'a> {
-    fn of(value: &'a Value) -> Result<Elements<'a>, Refusal> {
+    fn of(value: &'a Value, syntax: Syntax) -> Result<Elements<'a>, Refusal> {
         let Content::Object(members) = &value.content else {
             let advice = "write a statement in braces: {\"Effect\": ...}";
             return Err(refusal(value.at, "Invalid policy syntax", advice));
@@ -165,7 +195,9 @@ impl<'a> Elements<'a> {
                 return Err(unknown_field(member.at, &member.name, &ELEMENTS));
             }
         }
-        let members = members.iter();
+        let is_absent =
+            |value: &Value| syntax == Syntax::Minio && matches!(value.content, Content::Null);
+        let members = members.iter().filter(|one| !is_absent(&one.value));
         Ok(Elements {
             at: value.at,
             members: members.map(|one| (one.name.as_str(), &one.value)).collect(),
@@ -228,8 +260,21 @@ impl<'a> Elements<'a> {
         }
     }
 
-    fn principals(&self, kind: Kind<'_>, effect: Effect) -> Result<Option<Principals>, Refusal> {
+    fn principals(
+        &self,
+        kind: Kind<'_>,
+        effect: Effect,
+        syntax: Syntax,
+    ) -> Result<Option<Principals>, Refusal> {
         if kind == Kind::User {
+            // MinIO ignores the element, so its users' policies often have `"Principal": "*"`.
+            if syntax == Syntax::Minio
+                && self.get("NotPrincipal").is_none()
+                && let Some(value) = self.get("Principal")
+                && Principals::these(value)?.include_everybody()
+            {
+                return Ok(None);
+            }
             return match self.get("Principal").or(self.get("NotPrincipal")) {
                 None => Ok(None),
                 Some(value) => Err(refusal(

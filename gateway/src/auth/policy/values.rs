@@ -123,7 +123,7 @@ impl Arn {
         let (mut start, mut in_variable) = (0, false);
         for (end, character) in text.char_indices() {
             match character {
-                '{' if text[..end].ends_with('$') => in_variable = syntax == Syntax::WithVariables,
+                '{' if text[..end].ends_with('$') => in_variable = syntax != Syntax::Plain,
                 '}' => in_variable = false,
                 // What follows the fifth colon is one part, with all its colons.
                 ':' if !in_variable && parts.len() < 5 => {

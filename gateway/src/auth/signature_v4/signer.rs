@@ -115,8 +115,12 @@ impl Signer<'_> {
             .settings(settings)
             .build()?
             .into();
+        // The library signs only text, and S3 requires a signature only for `x-amz-*`. So a Latin-1 file name is sent unsigned.
         let headers = headers
             .iter()
+            .filter(|(name, value)| {
+                name.as_str().starts_with("x-amz-") || str::from_utf8(value.as_bytes()).is_ok()
+            })
             .map(|(name, value)| Ok((name.as_str(), std::str::from_utf8(value.as_bytes())?)))
             .collect::<Result<Vec<_>, std::str::Utf8Error>>()?;
         let body = SignableBody::Precomputed(payload.to_owned());

@@ -204,3 +204,18 @@ fn signatures_match_only_when_equal() {
     assert!(!signature.matches(""));
     assert!(!signature.matches(&"ab".repeat(31)));
 }
+
+/// Replication sends stored headers as they are.
+#[test]
+fn latin_1_header_is_sent_unsigned() {
+    let mut headers = HeaderMap::new();
+    headers.insert("host", HeaderValue::from_static("localhost"));
+    let latin1 = HeaderValue::from_bytes(b"attachment; filename=\xfc").unwrap();
+    headers.insert("content-disposition", latin1.clone());
+    let uri = Uri::from_static("/bucket/key");
+    DOCS.sign(&Method::PUT, &uri, &mut headers, EMPTY_SHA256, DAY)
+        .unwrap();
+    let authorization = headers[AUTHORIZATION].to_str().unwrap();
+    assert!(authorization.contains("SignedHeaders=host;"));
+    assert_eq!(headers["content-disposition"], latin1);
+}

@@ -6,6 +6,7 @@
 
 mod cluster;
 mod machine;
+mod policies;
 mod server;
 
 use clap::Args;
@@ -102,6 +103,7 @@ pub async fn run(args: DoctorArgs, output: Output) -> Result<(), Failure> {
     }
     findings.extend(server::look(&target).await);
     findings.extend(cluster::look(&target).await);
+    findings.extend(policies::look(&target).await);
     let fail = findings
         .iter()
         .filter(|finding| finding.verdict == Verdict::Fails);

@@ -4,8 +4,7 @@
 
 use axum::body::Body;
 use axum::http::header::{
-    ACCEPT_RANGES, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
-    CONTENT_LENGTH, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, EXPIRES,
+    ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG,
     LAST_MODIFIED, RETRY_AFTER, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -97,19 +96,7 @@ pub fn json<T: Serialize>(value: &T) -> Result<Response, Refusal> {
 pub fn head_of(head: &Head) -> Response {
     let mut response = Response::default();
     let headers = response.headers_mut();
-    let kept = &head.headers;
-    for (name, value) in [
-        (CONTENT_TYPE, &kept.content_type),
-        (CACHE_CONTROL, &kept.cache_control),
-        (CONTENT_DISPOSITION, &kept.content_disposition),
-        (CONTENT_ENCODING, &kept.content_encoding),
-        (CONTENT_LANGUAGE, &kept.content_language),
-        (EXPIRES, &kept.expires),
-    ] {
-        if let Some(value) = value {
-            set(headers, name, value);
-        }
-    }
+    head.headers.write_to(headers);
     let fixed = [
         (ACCEPT_RANGES, "bytes"),
         (CONTENT_SECURITY_POLICY, "sandbox"),

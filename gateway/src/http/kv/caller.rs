@@ -26,7 +26,7 @@ use crate::auth::authenticate::{
     AuthError, Expected, Head, Payload, Proof, authenticate, authenticate_whole,
 };
 use crate::auth::bearer::{self, Audience};
-use crate::auth::caller::{Caller, ClientAddress, RequestFacts, Signature};
+use crate::auth::caller::{Caller, ClientAddress, RequestFacts, Signature, Transport};
 use crate::auth::principal::Principal;
 use crate::auth::{access_key, basic, canonical, claim};
 use crate::http::HttpState;
@@ -86,11 +86,14 @@ pub async fn ask(
     let address = parts.extensions.get::<ClientAddress>();
     let peer = parts.extensions.get::<Peer>();
     let address = address.map(|client| client.0);
+    let port_has_tls = state.gate.speaks_tls() && parts.extensions.get::<Here>().is_none();
+    let (tls, tls_version) = Transport::of(&parts.extensions, port_has_tls);
     let facts = RequestFacts {
         headers: without_secrets(&parts.headers),
         query,
         address: address.or_else(|| Some(peer?.0.ip().to_canonical())),
-        tls: state.gate.speaks_tls() && parts.extensions.get::<Here>().is_none(),
+        tls,
+        tls_version,
         region: state.operations.region_name(),
         now,
         signature: proven.signature,

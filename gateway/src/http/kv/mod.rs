@@ -19,6 +19,7 @@
 pub mod alias;
 mod answer;
 mod caller;
+pub mod default_bucket;
 mod request;
 pub mod told;
 pub mod transact;
@@ -134,7 +135,7 @@ pub async fn put(State(state): State<Arc<HttpState>>, request: Request) -> Respo
         let (body, claims) = (call.upload.source(), call.asker.claims.clone());
         let put = kv::Put {
             name: asked.name()?,
-            headers: asked.content_headers()?,
+            headers: asked.content_headers(),
             replaces: asked.replaces()?,
             ttl: asked.ttl()?.flatten(),
             payload: Payload::new(body, asked.body_len()?, claims),

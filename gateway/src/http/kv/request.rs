@@ -5,9 +5,8 @@
 use std::time::Duration;
 
 use axum::http::header::{
-    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_LENGTH,
-    CONTENT_TYPE, EXPIRES, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE,
-    IF_UNMODIFIED_SINCE, RANGE,
+    CONTENT_LENGTH, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE,
+    RANGE,
 };
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName};
@@ -187,16 +186,8 @@ impl Asked {
     }
 
     /// What is kept with a value, and returned with it.
-    pub fn content_headers(&self) -> Result<ContentHeaders, Refused> {
-        let text = |name| text(&self.headers, &name);
-        Ok(ContentHeaders {
-            content_type: text(CONTENT_TYPE)?,
-            cache_control: text(CACHE_CONTROL)?,
-            content_disposition: text(CONTENT_DISPOSITION)?,
-            content_encoding: text(CONTENT_ENCODING)?,
-            content_language: text(CONTENT_LANGUAGE)?,
-            expires: text(EXPIRES)?,
-        })
+    pub fn content_headers(&self) -> ContentHeaders {
+        ContentHeaders::of_request(&self.headers)
     }
 
     /// A header that says when to do something. An empty one is a mistake, such as a variable that is not set, and not a missing condition.

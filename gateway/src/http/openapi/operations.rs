@@ -377,7 +377,7 @@ fn of_replication() -> Vec<Operation> {
 fn of_identity() -> Vec<Operation> {
     use identity::{
         AccessKeys, Done, Give, KeyAnswer, KeyEdit, KeyRequest, OfTenant, OfUser, Policies,
-        TenantRequest, Tenants, ToUser, Turn, UserRequest, Users,
+        PolicyOptions, TenantRequest, Tenants, ToUser, Turn, UserRequest, Users,
     };
     let (tenants, users) = ("/admin/v1/tenants", "/admin/v1/users");
     let (keys, policy) = ("/admin/v1/access-keys", "/admin/v1/policies/{policy}");
@@ -482,7 +482,7 @@ fn of_identity() -> Vec<Operation> {
             .answers::<PolicyDocument>()
             .or(&[404]),
         operation("putPolicy", PUT, policy, "Create or replace a policy")
-            .query::<OfTenant>()
+            .query::<PolicyOptions>()
             .body::<Map<String, Value>>()
             .answers::<Done>()
             .or(&[404, 409]),

@@ -169,6 +169,10 @@ pub enum EncryptionError {
     /// SSE-C, and another key came.
     #[error("Access Denied")]
     WrongKey,
+    #[error(
+        "Access Denied: the bucket's BlockedEncryptionTypes does not allow new objects with SSE-C"
+    )]
+    CustomerKeysBlocked,
     /// The upload is SSE-C, and no key came with the part.
     #[error(
         "The multipart upload initiate requested encryption. Subsequent part requests must include the appropriate encryption parameters."

@@ -88,6 +88,7 @@ fn object_to_wire(record: &ObjectRecord) -> wire::Object {
         content_encoding,
         content_language,
         expires,
+        latin1,
     } = record.headers.clone();
     let entry = |(name, value): (&str, &str)| wire::Entry {
         name: name.to_owned(),
@@ -100,6 +101,7 @@ fn object_to_wire(record: &ObjectRecord) -> wire::Object {
         content_encoding,
         content_language,
         expires,
+        latin1,
         metadata: record.metadata.iter().map(entry).collect(),
         checksum: record.checksum.as_ref().map(checksum_to_wire),
         owner: record.owner.clone(),
@@ -122,6 +124,7 @@ fn object_from_wire(stored: wire::Object) -> Result<ObjectRecord, RecordError> {
             content_encoding: stored.content_encoding,
             content_language: stored.content_language,
             expires: stored.expires,
+            latin1: stored.latin1,
         },
         metadata: UserMetadata::stored(
             stored
@@ -167,6 +170,12 @@ impl UploadRecord {
             named: self.named,
             tags: (!self.tags.is_empty()).then(|| self.tags.to_wire()),
             acl: (self.acl != ObjectAcl::default()).then(|| self.acl.to_wire()),
+            policy_headers: self
+                .policy_headers
+                .iter()
+                .cloned()
+                .map(|(name, value)| wire::Entry { name, value })
+                .collect(),
         };
         stored.encode_to_vec().into()
     }
@@ -184,6 +193,11 @@ impl UploadRecord {
             named: stored.named,
             tags: stored.tags.map(Tags::of_wire).unwrap_or_default(),
             acl: ObjectAcl::of_wire(stored.acl)?,
+            policy_headers: stored
+                .policy_headers
+                .into_iter()
+                .map(|entry| (entry.name, entry.value))
+                .collect(),
         })
     }
 }

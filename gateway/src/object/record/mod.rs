@@ -6,6 +6,7 @@
 //! Always true: a record is at most 16 KiB (headers of a request are at most 8 KiB, checked at the edge).
 
 mod codec;
+mod headers;
 mod wire;
 
 use bytes::Bytes;
@@ -19,6 +20,8 @@ use super::labels::{Labels, STANDARD};
 use super::metadata::UserMetadata;
 use super::tags::Tags;
 
+pub use headers::{ContentHeaders, header_text};
+
 /// A record cannot be decoded: a newer version wrote it, or it is damaged.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the stored record of this object cannot be read: {0}")]
@@ -28,23 +31,6 @@ impl RecordError {
     pub(super) fn new(cause: impl std::fmt::Display) -> RecordError {
         RecordError(cause.to_string())
     }
-}
-
-/// Headers that are stored and returned unchanged.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct ContentHeaders {
-    /// `Content-Type`; none: `binary/octet-stream`.
-    pub content_type: Option<String>,
-    /// `Cache-Control`.
-    pub cache_control: Option<String>,
-    /// `Content-Disposition`.
-    pub content_disposition: Option<String>,
-    /// `Content-Encoding`, without `aws-chunked`, which belongs to the request.
-    pub content_encoding: Option<String>,
-    /// `Content-Language`.
-    pub content_language: Option<String>,
-    /// `Expires`: any text.
-    pub expires: Option<String>,
 }
 
 /// The record of a version.
@@ -98,6 +84,8 @@ pub struct UploadRecord {
     pub kind: Kind,
     /// Whether the client named the algorithm. Listings show it only then.
     pub named: bool,
+    /// Headers of the request that policies evaluate again for each part, by lower-case name.
+    pub policy_headers: Vec<(String, String)>,
 }
 
 /// The record of a part.

@@ -16,6 +16,7 @@ fn full() -> ObjectRecord {
             content_encoding: Some("gzip".into()),
             content_language: Some("de".into()),
             expires: Some("0".into()),
+            latin1: 0,
         },
         metadata: UserMetadata::new(vec![("b".into(), "ä".into()), ("a".into(), String::new())])
             .unwrap(),
@@ -168,6 +169,7 @@ fn records_are_read_as_they_were_written() {
                 algorithm,
                 kind: Kind::Composite,
                 named: true,
+                policy_headers: vec![("x-amz-acl".into(), "private".into())],
                 tags: Tags::of_header(vec![("a".into(), "1".into())]).unwrap(),
                 acl: ObjectAcl {
                     acl: Some(Acl::private("bob")),
@@ -197,6 +199,7 @@ fn the_bytes_of_a_record_never_change() {
         named: true,
         tags: Tags::default(),
         acl: ObjectAcl::default(),
+        policy_headers: Vec::new(),
     };
     insta::assert_snapshot!(hex(&upload.encode()), @"0a00100518012001");
     let part = PartRecord {
@@ -269,4 +272,17 @@ fn what_cannot_be_read_is_an_error_and_no_panic() {
     for end in 0..bytes.len() {
         let _ = ObjectRecord::decode(&bytes[..end]);
     }
+}
+
+#[test]
+fn bytes_of_latin_1_headers_and_policy_headers_never_change() {
+    let mut object = ObjectRecord::default();
+    object.headers.content_disposition = Some("ü".into());
+    object.headers.latin1 = 0b100;
+    assert_eq!(hex(&object.encode()), "1a02c3bc800104");
+    let upload = UploadRecord {
+        policy_headers: vec![("a".into(), "b".into())],
+        ..UploadRecord::decode(b"\x10\x01").unwrap()
+    };
+    assert_eq!(hex(&upload.encode()), "0a0010013a060a0161120162");
 }

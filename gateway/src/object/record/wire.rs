@@ -62,6 +62,9 @@ pub struct Object {
     pub storage_class: Option<String>,
     #[prost(string, optional, tag = "15")]
     pub redirect: Option<String>,
+    /// Bit n: field n + 1 was sent in Latin-1.
+    #[prost(uint32, tag = "16")]
+    pub latin1: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -98,6 +101,8 @@ pub struct Upload {
     pub tags: Option<tags::wire::Tags>,
     #[prost(message, optional, tag = "6")]
     pub acl: Option<acl::wire::ObjectAcl>,
+    #[prost(message, repeated, tag = "7")]
+    pub policy_headers: Vec<Entry>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

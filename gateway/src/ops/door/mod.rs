@@ -13,6 +13,7 @@
 
 mod explain;
 mod rules;
+mod upload;
 
 use std::borrow::Cow;
 use std::ops::Deref;
@@ -21,7 +22,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 
 use crate::auth::acl;
-use crate::auth::caller::Caller;
+use crate::auth::caller::{Caller, Override};
 use crate::auth::facts::SaidTags;
 use crate::auth::logged::LoggedBucket;
 use crate::auth::permit::{Action, BucketRules, Target, permit};
@@ -40,6 +41,7 @@ use crate::tenancy::tenant::{directory_name, own_name};
 
 pub(super) use rules::{Actions, damaged_settings};
 use rules::{KnownRules, judge};
+pub(super) use upload::open_upload;
 
 /// The store, behind the door.
 pub(super) struct Vault {
@@ -226,6 +228,40 @@ pub(super) async fn open_service<'a>(
     })
 }
 
+/// Which buckets ListBuckets shows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Shown {
+    /// Those that the caller may list.
+    Listable,
+    /// All of its tenant, as in MinIO with `s3:ListAllMyBuckets`.
+    All,
+    /// Those that it may use, as in MinIO without `s3:ListAllMyBuckets`. If there are none, the request is denied.
+    Usable,
+}
+
+/// Opens the store for ListBuckets.
+pub(super) async fn open_listing<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+) -> Result<(Service<'a>, Shown), OpError> {
+    let who = ctx.identities().confirm_now(caller.principal()).await?;
+    let caller = caller.as_now(who);
+    let (action, target) = (Action::ListAllMyBuckets, Target::Service { bucket: None });
+    let of_minio = || {
+        caller
+            .policies()
+            .filter(|policy| !policy.dialect().is_aws())
+    };
+    let shown = match permit(&caller, action, &target, SaidTags::default()) {
+        Ok(()) if of_minio().any(|policy| policy.always_allows(action)) => Shown::All,
+        Ok(()) => Shown::Listable,
+        Err(_) if of_minio().next().is_some() => Shown::Usable,
+        Err(denied) => return Err(denied.into()),
+    };
+    let vault = &ctx.inner.vault;
+    Ok((Service { vault, caller }, shown))
+}
+
 impl<'a> Service<'a> {
     pub fn store(&self) -> &'a Store {
         &self.vault.store
@@ -236,12 +272,45 @@ impl<'a> Service<'a> {
         directory_name(&self.caller, name).ok_or_else(|| no_such_bucket(name))
     }
 
+    /// What a bucket of a listing says about access.
+    pub fn rules_of(&self, bucket: &Bucket) -> Arc<BucketRules> {
+        self.vault.rules.of(bucket)
+    }
+
     /// Whether the caller may do this to a bucket of a listing.
     pub fn may(&self, action: Action, bucket: &Bucket) -> bool {
         let rules = self.vault.rules.of(bucket);
         let bucket = (bucket, &*rules);
         let tags = SaidTags::default();
         judge(&self.caller, action.into(), bucket, None, tags).is_ok()
+    }
+
+    /// Whether the caller may list the top level of a bucket, or ask for its location.
+    pub fn may_browse(&self, bucket: &Bucket) -> bool {
+        let top_level = [("prefix", ""), ("delimiter", "/")];
+        let top_level = top_level.map(|(name, value)| (name, Some(value.to_owned())));
+        let browsing = Service {
+            vault: self.vault,
+            caller: Cow::Owned(self.caller.overriding(top_level)),
+        };
+        browsing.may(Action::ListBucket, bucket) || self.may(Action::GetBucketLocation, bucket)
+    }
+
+    /// Whether the caller may browse a bucket, or read or write all of its objects.
+    pub fn may_use(&self, bucket: &Bucket) -> bool {
+        let rules = self.vault.rules.of(bucket);
+        let on_objects = |action: Action| {
+            let tags = SaidTags::default();
+            judge(
+                &self.caller,
+                action.into(),
+                (bucket, &rules),
+                Some(""),
+                tags,
+            )
+            .is_ok()
+        };
+        self.may_browse(bucket) || on_objects(Action::PutObject) || on_objects(Action::GetObject)
     }
 }
 
@@ -289,6 +358,14 @@ impl<'a> Visit<'a> {
     pub fn with_tags(self, tags: &'a Tags) -> Visit<'a> {
         Visit {
             new_tags: Some(tags),
+            ..self
+        }
+    }
+
+    /// Authorizes with these values instead of those in the request.
+    pub fn overriding(self, values: impl IntoIterator<Item = Override>) -> Visit<'a> {
+        Visit {
+            caller: Cow::Owned(self.caller.overriding(values)),
             ..self
         }
     }
@@ -431,7 +508,8 @@ impl<'a> Visit<'a> {
             let changed = (changed, &rules);
             judge(&caller, actions, changed, key.as_deref(), tags).is_ok()
         };
-        Cow::Owned(self.vault.store.with_recheck(Arc::new(still_may)))
+        let store = self.vault.store.with_recheck(Arc::new(still_may));
+        Cow::Owned(store.with_origin(self.caller.origin()))
     }
 
     /// A write that wants to be public is taken only where the bucket's policy makes it so.
@@ -475,6 +553,21 @@ impl<'a> Visit<'a> {
         };
         let bucket = (&self.facts, &*self.rules);
         judge(&self.caller, action.into(), bucket, Some(key), tags)
+    }
+
+    /// Whether the caller may do this, whatever tags or ACL the object has.
+    pub fn may(&self, action: Action, key: Option<&str>) -> bool {
+        let bucket = (&self.facts, &*self.rules);
+        let depends_on_version = key.is_some() && self.asks_version(action.into());
+        (!depends_on_version || self.caller.role == Role::Root)
+            && judge(
+                &self.caller,
+                action.into(),
+                bucket,
+                key,
+                SaidTags::default(),
+            )
+            .is_ok()
     }
 
     /// That something is not there is told to who may list the bucket.

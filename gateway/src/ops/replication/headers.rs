@@ -1,8 +1,5 @@
 //! The headers with which a version is stored over there. Pure.
 
-use http::header::{
-    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, EXPIRES,
-};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::auth::canonical::encode;
@@ -28,14 +25,17 @@ pub struct Sent<'a> {
     pub tags: &'a Tags,
     /// `None`: the other bucket has no object lock.
     pub lock: Option<&'a Lock>,
-    /// That of the rule.
+    /// `None`: the destination's default.
     pub storage_class: Option<&'a str>,
     pub mark: &'a str,
+    /// Set if the metadata has no room for the mark.
+    pub is_mark_a_tag: bool,
 }
 
 impl Sent<'_> {
     pub fn headers(&self, now_ms: u64) -> HeaderMap {
         let mut out = HeaderMap::with_capacity(16);
+        self.record.headers.write_to(&mut out);
         let mut put = |name: HeaderName, value: Option<&str>| {
             if let Some(value) =
                 value.and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok())
@@ -43,24 +43,20 @@ impl Sent<'_> {
                 out.insert(name, value);
             }
         };
-        let (stored, labels) = (&self.record.headers, &self.record.labels);
-        put(CONTENT_TYPE, stored.content_type.as_deref());
-        put(CACHE_CONTROL, stored.cache_control.as_deref());
-        put(CONTENT_DISPOSITION, stored.content_disposition.as_deref());
-        put(CONTENT_ENCODING, stored.content_encoding.as_deref());
-        put(CONTENT_LANGUAGE, stored.content_language.as_deref());
-        put(EXPIRES, stored.expires.as_deref());
+        let labels = &self.record.labels;
         for (name, value) in self.record.metadata.iter() {
             if let Ok(name) = HeaderName::try_from(format!("x-amz-meta-{name}")) {
                 put(name, Some(&metadata::encode(value)));
             }
         }
-        put(MARK, Some(self.mark));
-        put(STORAGE_CLASS, self.storage_class.or(labels.special_class()));
+        put(MARK, (!self.is_mark_a_tag).then_some(self.mark));
+        put(STORAGE_CLASS, self.storage_class);
         put(REDIRECT, labels.redirect.as_deref());
         let tags = self
             .tags
             .iter()
+            .filter(|(key, _)| *key != replica::NAME)
+            .chain(self.is_mark_a_tag.then_some((replica::NAME, self.mark)))
             .map(|(key, value)| format!("{}={}", encode(key, false), encode(value, false)));
         let tags = tags.collect::<Vec<_>>().join("&");
         put(TAGGING, (!tags.is_empty()).then_some(&*tags));
@@ -111,6 +107,7 @@ mod tests {
             lock: Some(&lock),
             storage_class: None,
             mark: "m",
+            is_mark_a_tag: false,
         };
         let mut shown: Vec<String> = sent
             .headers(1_000)

@@ -58,7 +58,12 @@ impl WireError {
     /// `NotImplemented`, 400: an operation that minikv does not have. Not a 501, because some SDKs repeat every 5xx.
     pub fn missing_operation(name: &str) -> WireError {
         let message = format!("minikv does not have the operation {name}");
-        WireError::bad("NotImplemented", message)
+        let status = match name {
+            // Mountpoint takes no other status to mean that renaming is unsupported.
+            "RenameObject" => StatusCode::NOT_IMPLEMENTED,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        WireError::new("NotImplemented", status, message)
     }
 
     /// `NotImplemented`, 501, as S3 answers headers that it does not know.

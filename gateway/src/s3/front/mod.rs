@@ -19,6 +19,7 @@ use http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, HOST};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method};
 
+use super::bucket_encryption;
 use super::call::Call;
 use super::error::WireError;
 use super::header_rules;
@@ -30,7 +31,7 @@ use super::route::{self, Place};
 use crate::auth::access_key::Keys;
 use crate::auth::anonymous;
 use crate::auth::authenticate::{Expected, Head, Proof, authenticate};
-use crate::auth::caller::{Caller, ClientAddress, RequestFacts, Signature};
+use crate::auth::caller::{Caller, ClientAddress, RequestFacts, Signature, Transport};
 use crate::auth::canonical;
 use crate::auth::claim::{self, ClaimError, Version};
 use crate::auth::signature_v2::{self, Target};
@@ -73,6 +74,7 @@ pub async fn admit(
 
     let address = parts.extensions.get::<ClientAddress>();
     let address = address.map(|client| client.0);
+    let (tls, tls_version) = Transport::of(&parts.extensions, hosts.scheme() == "https");
     let Parts {
         method,
         mut uri,
@@ -87,9 +89,11 @@ pub async fn admit(
     if proof.version == Version::V2 {
         parameters::drop_unsigned(&mut query);
     }
+    let sent_empty = parameters::empty_listing_keys(&query);
     inputs::settle(&mut headers, &mut query)?;
     if query.len() != sent {
         uri = parameters::rebuild(&uri, &query)?;
+        query.extend(sent_empty);
     }
     header_rules::check_supported(&headers)?;
     // In CompleteMultipartUpload these headers are about the object, not about this body.
@@ -142,6 +146,7 @@ pub async fn admit(
         )
     };
 
+    let is_encryption = !xml.is_empty() && query.iter().any(|(name, _)| name == "encryption");
     let signature = is_signed.then_some(Signature {
         version: proof.version,
         kind: if proof.presigned {
@@ -155,7 +160,8 @@ pub async fn admit(
         headers,
         query,
         address,
-        tls: hosts.scheme() == "https",
+        tls,
+        tls_version,
         region: ctx.region_name(),
         now,
         signature,
@@ -172,6 +178,8 @@ pub async fn admit(
     *request.headers_mut() = seen;
     let xml = if of_whole {
         part_list::stand_in(xml)
+    } else if is_encryption {
+        bucket_encryption::for_s3s(&xml)
     } else {
         xml
     };

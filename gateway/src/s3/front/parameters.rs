@@ -88,6 +88,13 @@ pub fn take_out_signature(
     Ok(())
 }
 
+/// An empty `prefix` or `delimiter` changes nothing in a listing, but policies name it: `"s3:prefix": ["", "home/"]`.
+pub fn empty_listing_keys(query: &[(String, String)]) -> Vec<(String, String)> {
+    let empty = query.iter().filter(|(_, value)| value.is_empty());
+    let keys = empty.filter(|(name, _)| name == "prefix" || name == "delimiter");
+    keys.cloned().collect()
+}
+
 /// The URI with the remaining query.
 pub fn rebuild(uri: &Uri, query: &[(String, String)]) -> Result<Uri, WireError> {
     let query = canonical::query(query, "");

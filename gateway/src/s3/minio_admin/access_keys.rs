@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::port::{Admin, Path, Refusal};
 use super::{Answer, Asked, read, users};
+use crate::auth::policy::Dialect;
 use crate::object::dates;
 use crate::tenancy::identity::list::KeyLine;
 
@@ -47,7 +48,7 @@ impl Wanted {
         if !self.secret_key.is_empty() {
             fields.insert("secret_key".to_owned(), json!(self.secret_key));
         }
-        if let Some(policy) = self.policy.as_ref().filter(|policy| !policy.is_null()) {
+        if let Some(policy) = &self.policy {
             fields.insert("policy".to_owned(), json!(policy.to_string()));
         }
         if let Some(expires) = &self.expiration {
@@ -107,9 +108,13 @@ pub async fn set_secret(admin: &Admin, user: &str, secret: &str) -> Result<(), R
     admin.change(Method::POST, &path, &secret).await.map(drop)
 }
 
-pub async fn add(admin: &Admin, text: &[u8]) -> Result<Answer, Refusal> {
+/// `dialect`: of the key's policy.
+pub async fn add(admin: &Admin, text: &[u8], dialect: Dialect) -> Result<Answer, Refusal> {
     let new: Wanted = read(text)?;
     let mut fields = new.fields(admin.now)?;
+    if fields.contains_key("policy") {
+        fields.insert("policy_dialect".to_owned(), json!(dialect));
+    }
     if !new.access_key.is_empty() {
         fields.insert("access_key".to_owned(), json!(new.access_key));
     }
@@ -135,9 +140,18 @@ pub async fn add(admin: &Admin, text: &[u8]) -> Result<Answer, Refusal> {
     Ok(Answer::Sealed(json!({ "credentials": credentials })))
 }
 
-pub async fn edit(admin: &Admin, access_key: &str, text: &[u8]) -> Result<Answer, Refusal> {
+/// `dialect`: of the key's first policy. One that replaces another keeps its dialect.
+pub async fn edit(
+    admin: &Admin,
+    access_key: &str,
+    text: &[u8],
+    dialect: Dialect,
+) -> Result<Answer, Refusal> {
     let change: Wanted = read(text)?;
-    let fields = change.fields(admin.now)?;
+    let mut fields = change.fields(admin.now)?;
+    if fields.contains_key("policy") && find(admin, access_key).await?.policy.is_none() {
+        fields.insert("policy_dialect".to_owned(), json!(dialect));
+    }
     let status = match &*change.new_status {
         "" => None,
         "on" | "enabled" => Some("enable"),

@@ -25,7 +25,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::error::stamp;
 use super::host::Hosts;
@@ -125,14 +125,23 @@ impl Asked {
     }
 }
 
-/// The error of the parser could quote a secret, so only its place is told.
+/// A field that is `null` counts as absent, as in Go. The parser's error could quote a secret, so it is not passed on.
 fn read<T: DeserializeOwned>(text: &[u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(text).map_err(|error| {
-        let (line, column) = (error.line(), error.column());
+    let invalid = |why: &str| {
         Refusal::invalid(format!(
-            "the body is not the JSON that MinIO's client sends, from line {line}, column {column}"
+            "the body is not the JSON that MinIO's client sends: {why}"
         ))
-    })
+    };
+    let fields: Option<Map<String, Value>> = serde_json::from_slice(text).map_err(|error| {
+        invalid(&format!(
+            "error at line {}, column {}",
+            error.line(),
+            error.column()
+        ))
+    })?;
+    let mut fields = fields.unwrap_or_default();
+    fields.retain(|_, value| !value.is_null());
+    serde_json::from_value(Value::Object(fields)).map_err(|_| invalid("a field has the wrong type"))
 }
 
 /// An answer that the HTTP port has put into the audit trail already.
@@ -233,10 +242,8 @@ async fn done(
         who: key.principal(),
         all_tenants: false,
     };
-    let unavailable =
-        |error: String| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", error);
     let tenants = ctx.identities().tenants(who).await;
-    let own = tenants.map_err(|error| unavailable(error.to_string()))?;
+    let own = tenants.map_err(unavailable)?;
     let own = own.into_iter().next().map(|tenant| tenant.name);
     let mut headers = HeaderMap::new();
     headers.insert(HOST, HeaderValue::from_static("localhost"));
@@ -252,7 +259,7 @@ async fn done(
         key: key.clone(),
         headers,
         now: ctx.now(),
-        tenant: own.ok_or_else(|| unavailable("the caller's tenant is gone".to_owned()))?,
+        tenant: own.ok_or_else(|| unavailable("the caller's tenant is gone"))?,
     };
     Ok(match run(call, &admin, &asked, body, parts, ctx).await? {
         Answer::Nothing(status) => (status, "", Vec::new()),
@@ -262,6 +269,14 @@ async fn done(
             (StatusCode::OK, "application/octet-stream", sealed)
         }
     })
+}
+
+fn unavailable(cause: impl ToString) -> Refusal {
+    Refusal::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "ServiceUnavailable",
+        cause.to_string(),
+    )
 }
 
 async fn run(
@@ -278,6 +293,14 @@ async fn run(
         admin.ask(Method::GET, &path, Bytes::new()).await?;
         decrypted(&admin.key, body.clone()).await
     };
+    let dialect = async || match admin.port.dialect {
+        Some(dialect) => Ok(dialect),
+        None => ctx
+            .identities()
+            .dialect_of_minio_api()
+            .await
+            .map_err(unavailable),
+    };
     match call {
         Call::Info => {
             let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
@@ -290,7 +313,7 @@ async fn run(
         Call::SetUserStatus => {
             users::set_status(admin, asked.need("accessKey")?, asked.need("status")?).await
         }
-        Call::PutPolicy => policies::put(admin, asked.need("name")?, body).await,
+        Call::PutPolicy => policies::put(admin, asked.need("name")?, body, dialect().await?).await,
         Call::PolicyInfo => policies::info(admin, asked).await,
         Call::ListPolicies => policies::list(admin).await,
         Call::RemovePolicy => policies::remove(admin, asked.need("name")?).await,
@@ -299,9 +322,15 @@ async fn run(
             policies::associate(admin, &opened("policies").await?, attach).await
         }
         Call::PolicyEntities => policies::entities(admin, asked).await,
-        Call::NewKey => access_keys::add(admin, &opened("users").await?).await,
+        Call::NewKey => access_keys::add(admin, &opened("users").await?, dialect().await?).await,
         Call::EditKey => {
-            access_keys::edit(admin, asked.need("accessKey")?, &opened("users").await?).await
+            access_keys::edit(
+                admin,
+                asked.need("accessKey")?,
+                &opened("users").await?,
+                dialect().await?,
+            )
+            .await
         }
         Call::KeyInfo => access_keys::info(admin, asked.need("accessKey")?).await,
         Call::KeysOfUser => access_keys::list(admin, asked).await,

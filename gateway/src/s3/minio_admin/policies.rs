@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::port::{Admin, Path, Refusal};
 use super::{Answer, Asked, read, users};
+use crate::auth::policy::Dialect;
 use crate::object::dates;
 use crate::tenancy::identity::list::{PolicyDocument, PolicyLine};
 
@@ -37,14 +38,14 @@ async fn all(admin: &Admin) -> Result<Vec<PolicyLine>, Refusal> {
 }
 
 /// Where a policy stands: in the tenant, or where new ones go.
-async fn place(admin: &Admin, name: &str) -> Result<Path, Refusal> {
+fn place(admin: &Admin, all: &[PolicyLine], name: &str) -> Path {
     let path = Path::of(&["policies", name]);
-    let all = all(admin).await?;
     let is_of_tenant = |policy: &PolicyLine| policy.name == name && policy.tenant.is_some();
-    Ok(match all.iter().any(is_of_tenant) {
-        true => path.and("tenant", &admin.tenant),
-        false => path,
-    })
+    if all.iter().any(is_of_tenant) {
+        path.and("tenant", &admin.tenant)
+    } else {
+        path
+    }
 }
 
 async fn text(admin: &Admin, name: &str) -> Result<String, Refusal> {
@@ -80,14 +81,24 @@ pub async fn info(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
     }))
 }
 
-pub async fn put(admin: &Admin, name: &str, text: Bytes) -> Result<Answer, Refusal> {
-    let path = place(admin, name).await?;
+/// `dialect`: of a new policy. An existing one keeps its own.
+pub async fn put(
+    admin: &Admin,
+    name: &str,
+    text: Bytes,
+    dialect: Dialect,
+) -> Result<Answer, Refusal> {
+    let all = all(admin).await?;
+    let mut path = place(admin, &all, name);
+    if !all.iter().any(|policy| policy.name == name) {
+        path = path.and("dialect", &dialect.to_string());
+    }
     admin.ask(Method::PUT, &path, text).await?;
     Ok(Answer::Nothing(StatusCode::OK))
 }
 
 pub async fn remove(admin: &Admin, name: &str) -> Result<Answer, Refusal> {
-    let path = place(admin, name).await?;
+    let path = place(admin, &all(admin).await?, name);
     let done = admin.ask(Method::DELETE, &path, Bytes::new()).await;
     done.map_err(|refusal| refusal.missing(NO_SUCH_POLICY))?;
     Ok(Answer::Nothing(StatusCode::OK))

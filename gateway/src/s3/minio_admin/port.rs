@@ -15,6 +15,7 @@ use sha2::{Digest, Sha256};
 
 use crate::auth::access_key::AccessKey;
 use crate::auth::canonical;
+use crate::auth::policy::Dialect;
 use crate::object::etag::hex;
 use crate::s3::error::WireError;
 
@@ -25,6 +26,8 @@ type Answering = dyn Fn(Request<Bytes>) -> BoxFuture<'static, Response<Bytes>> +
 pub struct AdminPort {
     /// Whether this client may use MinIO's admin API at all.
     pub is_open: bool,
+    /// Of new policies. `None`: it depends on the age of the store.
+    pub dialect: Option<Dialect>,
     pub send: Arc<Answering>,
 }
 

@@ -42,6 +42,7 @@ const VALUES: [(Kind, &[&str]); 4] = [
             "BlockPublicAcls",
             "BlockPublicPolicy",
             "BucketKeyEnabled",
+            "ExcludeFolders",
             "ExpiredObjectDeleteMarker",
             "IgnorePublicAcls",
             "Quiet",
@@ -65,43 +66,67 @@ const VALUES: [(Kind, &[&str]); 4] = [
     ),
 ];
 
-/// Elements that hold any text, or elements.
-const OTHERS: [&str; 64] = [
+/// Elements that hold any text.
+const TEXTS: &[&str] = &[
+    "Account",
+    "Bucket",
+    "CloudFunction",
+    "DisplayName",
+    "ETag",
+    "EmailAddress",
+    "ExpiryUpdatedAt",
+    "ID",
+    "Id",
+    "Key",
+    "LastModifiedTime",
+    "Name",
+    "PartitionDateSource",
+    "Payer",
+    "Prefix",
+    "Role",
+    "TargetBucket",
+    "TargetPrefix",
+    "Topic",
+    "TransitionDefaultMinimumObjectSize",
+    "Type",
+    "URI",
+    "Value",
+];
+
+/// Elements that hold only elements. Sorted.
+const CONTAINERS: &[&str] = &[
     "AbortIncompleteMultipartUpload",
+    "AccelerateConfiguration",
     "AccessControlList",
     "AccessControlPolicy",
     "AccessControlTranslation",
-    "Account",
     "And",
     "ApplyServerSideEncryptionByDefault",
-    "Bucket",
+    "BlockedEncryptionTypes",
+    "BucketLoggingStatus",
     "CORSConfiguration",
     "CORSRule",
+    "CloudFunctionConfiguration",
     "CompleteMultipartUpload",
     "CreateBucketConfiguration",
     "DefaultRetention",
     "Delete",
     "DeleteMarkerReplication",
     "Destination",
-    "DisplayName",
-    "ETag",
-    "EmailAddress",
     "EncryptionConfiguration",
+    "EventBridgeConfiguration",
+    "ExcludedPrefixes",
     "ExistingObjectReplication",
     "Expiration",
     "Filter",
     "FilterRule",
     "Grant",
     "Grantee",
-    "ID",
-    "Id",
-    "Key",
-    "LastModifiedTime",
     "LegalHold",
     "LifecycleConfiguration",
     "Location",
+    "LoggingEnabled",
     "Metrics",
-    "Name",
     "NoncurrentVersionExpiration",
     "NoncurrentVersionTransition",
     "NotificationConfiguration",
@@ -110,28 +135,34 @@ const OTHERS: [&str; 64] = [
     "Owner",
     "OwnershipControls",
     "Part",
-    "Prefix",
+    "PartitionedPrefix",
     "PublicAccessBlockConfiguration",
     "QueueConfiguration",
     "ReplicaModifications",
     "ReplicationConfiguration",
     "ReplicationTime",
+    "RequestPaymentConfiguration",
     "Retention",
-    "Role",
     "Rule",
     "S3Key",
     "ServerSideEncryptionConfiguration",
+    "SimplePrefix",
     "SourceSelectionCriteria",
     "SseKmsEncryptedObjects",
     "Tag",
     "TagSet",
     "Tagging",
     "Tags",
+    "TargetGrants",
+    "TargetObjectKeyFormat",
+    "TopicConfiguration",
     "Transition",
-    "URI",
-    "Value",
     "VersioningConfiguration",
 ];
+
+pub fn is_container(name: &str) -> bool {
+    CONTAINERS.binary_search(&name).is_ok()
+}
 
 /// Elements that hold one of a few words.
 fn word(root: &str, name: &str) -> Option<Kind> {
@@ -139,7 +170,8 @@ fn word(root: &str, name: &str) -> Option<Kind> {
         ("LegalHold", "Status") => &["ON", "OFF"],
         ("VersioningConfiguration", "Status") => &["Enabled", "Suspended"],
         (_, "Status") => &["Enabled", "Disabled"],
-        (_, "MfaDelete") => &["Enabled", "Disabled"],
+        (_, "EncryptionType") => &["SSE-C", "NONE"],
+        (_, "MfaDelete" | "MFADelete") => &["Enabled", "Disabled"],
         (_, "ObjectLockEnabled") => &["Enabled"],
         (_, "Mode") => &["GOVERNANCE", "COMPLIANCE"],
         (_, "AllowedMethod") => &["GET", "PUT", "POST", "DELETE", "HEAD"],
@@ -168,8 +200,10 @@ pub fn is_known(name: &str) -> bool {
 
 /// Without those of checksums.
 pub fn names() -> impl Iterator<Item = &'static str> {
-    const WORDS: [&str; 8] = [
+    const WORDS: [&str; 10] = [
         "AllowedMethod",
+        "EncryptionType",
+        "MFADelete",
         "MfaDelete",
         "Mode",
         "ObjectLockEnabled",
@@ -179,7 +213,8 @@ pub fn names() -> impl Iterator<Item = &'static str> {
         "Status",
     ];
     let values = VALUES.iter().flat_map(|(_, names)| names.iter().copied());
-    values.chain(OTHERS).chain(WORDS)
+    let others = TEXTS.iter().chain(CONTAINERS).copied();
+    values.chain(others).chain(WORDS)
 }
 
 /// Elements that must stand in another one.
@@ -248,4 +283,12 @@ fn is_day(text: &str) -> bool {
         .bytes()
         .map(|b| if b.is_ascii_digit() { b'0' } else { b });
     shape.eq(*b"0000-00-00")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn containers_are_sorted() {
+        assert!(super::CONTAINERS.is_sorted());
+    }
 }

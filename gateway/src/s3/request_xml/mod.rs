@@ -6,10 +6,12 @@
 //! ```
 //! Always true:
 //! * `<Days>3O</Days>` is refused with its line, and is not 3 days;
+//! * `<Filter>logs/</Filter>` is refused, and is not an empty filter;
 //! * keys, tags and prefixes reach s3s as they were sent.
 
 mod elements;
 mod explain;
+mod structure;
 mod tree;
 
 use bytes::Bytes;
@@ -42,6 +44,18 @@ pub fn read<T>(
     read(&tree)
 }
 
+/// A document that `plain` returned, without the first element of this name. Its text is escaped and all its elements have end tags.
+pub fn without(xml: &[u8], name: &str) -> Bytes {
+    let text = String::from_utf8_lossy(xml);
+    let rest = text
+        .split_once(&format!("<{name}"))
+        .and_then(|(before, rest)| {
+            let (_, after) = rest.split_once(&format!("</{name}>"))?;
+            Some([before, after].concat())
+        });
+    rest.unwrap_or_else(|| text.into_owned()).into()
+}
+
 /// What s3s gets.
 pub fn plain(bytes: Bytes) -> Result<Bytes, WireError> {
     let text = text::read(&bytes, Syntax::Xml).map_err(|error| malformed(&error.to_string()))?;
@@ -52,6 +66,7 @@ pub fn plain(bytes: Bytes) -> Result<Bytes, WireError> {
         return Ok(Bytes::copy_from_slice(text.as_bytes()));
     }
     let tree = tree::parse(text).map_err(|why| malformed(&why))?;
+    structure::check(&tree, text).map_err(|why| malformed(&why))?;
     let mut plain = Plain::of(text);
     plain
         .write(&tree, tree.name)

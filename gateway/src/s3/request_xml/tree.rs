@@ -15,7 +15,7 @@ pub struct Element<'a> {
     pub name: &'a str,
     /// As written, with the space before them.
     pub attributes: &'a str,
-    /// Decoded. Means nothing if there are children.
+    /// Decoded. If there are children, the text between them.
     pub value: String,
     pub children: Vec<Element<'a>>,
     /// Where the text continues after the start tag.
@@ -100,7 +100,14 @@ pub fn parse(text: &str) -> Result<Element<'_>, String> {
                 let value = value.map_err(|error| wrong(&error.to_string()))?;
                 parent.value.push_str(&value);
             }
-            (None, ..) => {}
+            (None, Some(value), None) => {
+                let value = value.map_err(|error| wrong(&error.to_string()))?;
+                // Some programs end a body with NUL or Ctrl-Z.
+                if value.chars().any(|c| !c.is_whitespace() && !c.is_control()) {
+                    return Err(wrong("there is text outside of the document's element"));
+                }
+            }
+            (None, None, _) => {}
         }
     }
     if let Some(open) = open.last() {

@@ -92,6 +92,7 @@ pub async fn answer(
         query: Vec::new(),
         address: address.map(|client| client.0),
         tls: false,
+        tls_version: None,
         region: ctx.region_name(),
         now,
         signature: None,

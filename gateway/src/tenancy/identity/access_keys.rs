@@ -7,11 +7,12 @@ use minikv_core::kv::{IdentityChange, IdentityView, KvError};
 use secrecy::{ExposeSecret, SecretString};
 
 use super::change::{
-    ChangeError, Life, Planned, UserRef, bad_name, managed_key, managed_user, parse,
+    ChangeError, Life, Planned, UserRef, bad_name, dialect_for, managed_key, managed_user, parse,
 };
 use super::rights::Rights;
 use super::sealed::Sealed;
 use super::{Identities, rows};
+use crate::auth::policy::Dialect;
 use crate::config::users::is_access_key;
 use crate::tenancy::tenant::TenantSettings;
 
@@ -25,6 +26,8 @@ pub struct NewKey<'a> {
     pub expires_ms: Option<u64>,
     /// What the key may do of what its user may.
     pub policy: Option<&'a str>,
+    /// Of `policy`. By default AWS's, or that of the policy it replaces.
+    pub policy_dialect: Option<Dialect>,
 }
 
 /// What is to change of a key. None: it stays.
@@ -33,6 +36,8 @@ pub struct KeyChange<'a> {
     pub secret_key: Option<SecretString>,
     pub expires_ms: Option<u64>,
     pub policy: Option<&'a str>,
+    /// Of `policy`. By default AWS's, or that of the policy it replaces.
+    pub policy_dialect: Option<Dialect>,
 }
 
 /// The only time that the secret is told.
@@ -76,10 +81,13 @@ impl Identities {
             let words = "a key lasts at least a second and at most 100 years; without an end, it is good until it is deleted";
             return Err(ChangeError::Invalid(words.to_owned()));
         }
-        let policy = match new.policy {
-            Some(text) => Some(parse(text.as_bytes())?.text().to_owned()),
-            None => None,
-        };
+        let (mut policy, mut policy_dialect) = (None, Dialect::Aws);
+        if let Some(text) = new.policy {
+            policy_dialect = new.policy_dialect.unwrap_or_default();
+            policy = Some(parse(text.as_bytes(), policy_dialect)?.text().to_owned());
+            self.require_version_for(text.as_bytes(), new.policy_dialect)
+                .await?;
+        }
         let ends = by.who.grants_until_ms();
         let expires_ms = match (new.expires_ms, ends) {
             (Some(wanted), Some(ends)) => Some(wanted.min(ends)),
@@ -100,6 +108,7 @@ impl Identities {
                 created_ms: now_ms,
                 expires_ms,
                 policy: policy.clone(),
+                policy_dialect,
                 own_names: TenantSettings::decode(&tenant.settings).own_names,
             };
             let change = IdentityChange::Put(rows::access_key(&access_key), rows::encode(&key));
@@ -159,10 +168,10 @@ impl Identities {
             Some(secret) => Some(self.seal(access_key, &long_enough(secret)?)?),
             None => None,
         };
-        let policy = match new.policy {
-            Some(text) => Some(parse(text.as_bytes())?.text().to_owned()),
-            None => None,
-        };
+        if let Some(text) = new.policy {
+            self.require_version_for(text.as_bytes(), new.policy_dialect)
+                .await?;
+        }
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let mut key = settled!(managed_key(view, by, access_key)?);
             key.expires_ms = new.expires_ms.or(key.expires_ms);
@@ -174,7 +183,12 @@ impl Identities {
                 );
             }
             key.secret = sealed.clone().unwrap_or(key.secret);
-            key.policy = policy.clone().or(key.policy);
+            if let Some(text) = new.policy {
+                let stored = key.policy.is_some().then_some(key.policy_dialect);
+                key.policy_dialect = settled!(dialect_for(new.policy_dialect, stored));
+                let policy = settled!(parse(text.as_bytes(), key.policy_dialect));
+                key.policy = Some(policy.text().to_owned());
+            }
             let change = IdentityChange::Put(rows::access_key(access_key), rows::encode(&key));
             Ok(Ok((change, ())))
         };

@@ -13,7 +13,7 @@ use minikv_core::kv::{EngineError, IdentityChange, IdentityView, KvError, Tenant
 use super::rights::Rights;
 use super::rows::{self, ALL_TENANTS};
 use super::{PolicyText, policy_text};
-use crate::auth::policy::{Kind, Policy};
+use crate::auth::policy::{Dialect, Policy};
 use crate::tenancy::tenant::is_system;
 
 /// Why nothing was changed. The words say what to do.
@@ -170,10 +170,31 @@ pub(super) fn may_pass_on(
     Ok(match policy_text(view, tenant, name)? {
         None => Err(no_policy(name)),
         Some(PolicyText::BuiltIn(builtin)) => covers(by, name, &builtin.policy),
-        Some(PolicyText::Put(text)) => {
-            parse(text.as_bytes()).and_then(|policy| covers(by, name, &policy))
-        }
+        Some(PolicyText::Put(row)) => covers_stored(by, name, &row),
     })
+}
+
+pub(super) fn covers_stored(
+    by: Rights<'_>,
+    name: &str,
+    row: &rows::PolicyRow,
+) -> Result<(), ChangeError> {
+    covers(by, name, &parse(row.text.as_bytes(), row.dialect)?)
+}
+
+/// The dialect of a policy that is being written. `stored`: that of the policy it replaces.
+pub(super) fn dialect_for(
+    requested: Option<Dialect>,
+    stored: Option<Dialect>,
+) -> Result<Dialect, ChangeError> {
+    match (requested, stored) {
+        (Some(requested), Some(stored)) if requested != stored => {
+            Err(ChangeError::Exists(format!(
+                "the existing policy has the {stored} dialect, which cannot change; create a new policy or access key with the {requested} dialect"
+            )))
+        }
+        _ => Ok(stored.or(requested).unwrap_or_default()),
+    }
 }
 
 pub(super) fn covers(by: Rights<'_>, name: &str, policy: &Policy) -> Result<(), ChangeError> {
@@ -186,8 +207,8 @@ pub(super) fn covers(by: Rights<'_>, name: &str, policy: &Policy) -> Result<(), 
     })
 }
 
-pub(super) fn parse(text: &[u8]) -> Result<Policy, ChangeError> {
-    let parsed = Policy::parse(text, Kind::User);
+pub(super) fn parse(text: &[u8], dialect: Dialect) -> Result<Policy, ChangeError> {
+    let parsed = Policy::parse_user(text, dialect);
     parsed.map_err(|error| ChangeError::Invalid(error.to_string()))
 }
 

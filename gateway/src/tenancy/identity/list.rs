@@ -14,7 +14,7 @@ use super::change::{ChangeError, is_own, may_pass_on, parse, scope, tenant};
 use super::rights::Rights;
 use super::rows::{self, ALL_TENANTS};
 use super::{Identities, PolicyText, policy_text};
-use crate::auth::policy::builtin;
+use crate::auth::policy::{Dialect, builtin};
 use crate::object::dates;
 use crate::tenancy::tenant::is_system;
 
@@ -60,6 +60,9 @@ pub struct KeyLine {
     /// The policy that narrows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
+    /// Of `policy`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy_dialect: Option<Dialect>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -76,6 +79,11 @@ pub struct PolicyLine {
     /// Whether the caller may give it to users, and take it away.
     #[serde(default)]
     pub may_give: bool,
+    #[serde(default)]
+    pub dialect: Dialect,
+    /// How its readings in the two dialects differ, if they do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dialect_difference: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -211,6 +219,7 @@ impl Identities {
                     created: dates::rfc3339(key.created_ms),
                     expires: key.expires_ms.map(dates::rfc3339),
                     last_used: None,
+                    policy_dialect: key.policy.is_some().then_some(key.policy_dialect),
                     policy: key.policy,
                 })
             });
@@ -234,13 +243,18 @@ impl Identities {
                 built_in: true,
                 about: Some(builtin.about.to_owned()),
                 may_give: by.covers(&builtin.policy).is_ok(),
+                dialect: Dialect::Aws,
+                dialect_difference: None,
             });
             let put = rows::policies(view, None)?.into_iter();
             let put = put
                 .filter(|(tenant, ..)| *tenant == ALL_TENANTS || of.is_none_or(|of| *tenant == of));
             let put = put.filter_map(|(tenant, name, row)| {
-                let may_give =
-                    parse(row.text.as_bytes()).is_ok_and(|policy| by.covers(&policy).is_ok());
+                // One that cannot be read is listed, so that it can be found.
+                let policy = parse(row.text.as_bytes(), row.dialect).ok();
+                let may_give = policy
+                    .as_ref()
+                    .is_some_and(|policy| by.covers(policy).is_ok());
                 Some(PolicyLine {
                     name,
                     tenant: match tenant {
@@ -250,6 +264,8 @@ impl Identities {
                     built_in: false,
                     about: None,
                     may_give,
+                    dialect: row.dialect,
+                    dialect_difference: policy.and_then(|policy| policy.dialect_difference()),
                 })
             });
             Ok(Ok(built_in.chain(put).collect()))
@@ -268,7 +284,7 @@ impl Identities {
             let of = settled!(scope(view, by, of)?);
             let policy = match policy_text(view, of, name)? {
                 Some(PolicyText::BuiltIn(builtin)) => builtin.policy.text().to_owned(),
-                Some(PolicyText::Put(text)) => text,
+                Some(PolicyText::Put(row)) => row.text,
                 None => return Ok(Err(super::change::no_policy(name))),
             };
             let name = name.to_owned();

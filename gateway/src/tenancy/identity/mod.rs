@@ -34,6 +34,7 @@ pub mod access_keys;
 pub mod change;
 pub mod last_used;
 pub mod list;
+mod names;
 mod policies;
 pub mod rights;
 pub mod rows;
@@ -54,7 +55,7 @@ use parking_lot::RwLock;
 use crate::auth::access_key::{AccessKey, KeyStore, Keys};
 use crate::auth::authenticate::AuthError;
 use crate::auth::member::{Attached, Member};
-use crate::auth::policy::{Kind, Policy, builtin};
+use crate::auth::policy::{Dialect, Policy, builtin};
 use crate::auth::principal::Principal;
 use crate::object::encryption::ring::KeyRing;
 use crate::tenancy::tenant::TenantSettings;
@@ -100,7 +101,7 @@ struct Found {
 
 enum PolicyText {
     BuiltIn(&'static builtin::Builtin),
-    Put(String),
+    Put(rows::PolicyRow),
 }
 
 impl Identities {
@@ -256,7 +257,11 @@ impl Identities {
             user: found.key.user.as_str().into(),
             policies: parse_all(found.policies)?,
             narrowed_by: match &found.key.policy {
-                Some(text) => Some(Arc::new(parse("of the access key", text)?)),
+                Some(text) => Some(Arc::new(parse(
+                    "of the access key",
+                    text,
+                    found.key.policy_dialect,
+                )?)),
                 None => None,
             },
             expires_ms: found.key.expires_ms,
@@ -327,7 +332,7 @@ fn policy_text(
     }
     for of in [tenant, ALL_TENANTS] {
         if let Some(row) = rows::policy(view, of, name)? {
-            return Ok(Some(PolicyText::Put(row.text)));
+            return Ok(Some(PolicyText::Put(row)));
         }
     }
     Ok(None)
@@ -337,7 +342,7 @@ fn parse_all(policies: Vec<(String, PolicyText)>) -> Result<Vec<Attached>, Strin
     let parsed = policies.into_iter().map(|(name, text)| {
         let policy = match text {
             PolicyText::BuiltIn(builtin) => builtin.policy.clone(),
-            PolicyText::Put(text) => parse(&name, &text)?,
+            PolicyText::Put(row) => parse(&name, &row.text, row.dialect)?,
         };
         Ok(Attached {
             name: name.into(),
@@ -347,8 +352,8 @@ fn parse_all(policies: Vec<(String, PolicyText)>) -> Result<Vec<Attached>, Strin
     parsed.collect()
 }
 
-fn parse(name: &str, text: &str) -> Result<Policy, String> {
-    let parsed = Policy::parse(text.as_bytes(), Kind::User);
+fn parse(name: &str, text: &str, dialect: Dialect) -> Result<Policy, String> {
+    let parsed = Policy::parse_user(text.as_bytes(), dialect);
     parsed.map_err(|error| format!("the policy {name} cannot be read: {error}"))
 }
 

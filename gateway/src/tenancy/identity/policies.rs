@@ -2,26 +2,54 @@
 //!
 //! Always true: a policy that a user has is not deleted. It could deny something.
 
-use minikv_core::kv::{IdentityChange, IdentityView};
+use minikv_core::kv::{IdentityChange, IdentityView, KvError, POLICY_DIALECTS};
 
 use super::Identities;
 use super::change::{
-    ChangeError, Planned, UserRef, bad_name, covers, managed_user, may_pass_on, no_policy, parse,
-    scope,
+    ChangeError, Planned, UserRef, bad_name, covers, covers_stored, dialect_for, managed_user,
+    may_pass_on, no_policy, parse, scope,
 };
 use super::rights::Rights;
 use super::rows::{self, ALL_TENANTS};
-use crate::auth::policy::builtin;
+use crate::auth::policy::{Dialect, builtin};
 use crate::config::users::is_word;
 
 impl Identities {
-    /// Makes or replaces a policy. Without a tenant it belongs to all, if the caller may manage all.
+    /// The dialect of new policies that arrive through MinIO's admin API, unless the server is configured otherwise. A store from
+    /// before there were dialects keeps reading them as AWS does.
+    pub async fn dialect_of_minio_api(&self) -> Result<Dialect, KvError> {
+        let is_new = self
+            .kv
+            .identities(|view| view.was_created_with(POLICY_DIALECTS));
+        Ok(if is_new.await? {
+            Dialect::Minio
+        } else {
+            Dialect::Aws
+        })
+    }
+
+    /// Requires the cluster version with which every node reads this policy alike. An invalid policy is rejected later.
+    pub(super) async fn require_version_for(
+        &self,
+        text: &[u8],
+        requested: Option<Dialect>,
+    ) -> Result<(), KvError> {
+        let policy = parse(text, requested.unwrap_or_default());
+        if policy.is_ok_and(|policy| policy.uses_minio_features()) {
+            self.kv.require_version(POLICY_DIALECTS).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes or replaces a policy. Without a tenant it belongs to all, if the caller may manage all. Without a dialect, a new policy
+    /// has AWS's.
     pub async fn put_policy(
         &self,
         by: Rights<'_>,
         of: Option<&str>,
         name: &str,
         text: &[u8],
+        dialect: Option<Dialect>,
     ) -> Result<(), ChangeError> {
         if !is_word(name) {
             return Err(bad_name(("a policy", 1), name));
@@ -29,16 +57,16 @@ impl Identities {
         if builtin::find(name).is_some() {
             return Err(built_in(name));
         }
-        let parsed = parse(text)?;
-        covers(by, name, &parsed)?;
-        let row = rows::encode(&rows::PolicyRow {
-            text: parsed.text().to_owned(),
-            changed_ms: self.kv.now_ms(),
-        });
+        self.require_version_for(text, dialect).await?;
+        let changed_ms = self.kv.now_ms();
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let of = settled!(scope(view, by, of)?);
-            if let Some(old) = rows::policy(view, of, name)? {
-                settled!(parse(old.text.as_bytes()).and_then(|old| covers(by, name, &old)));
+            let old = rows::policy(view, of, name)?;
+            let dialect = settled!(dialect_for(dialect, old.as_ref().map(|old| old.dialect)));
+            let parsed = settled!(parse(text, dialect));
+            settled!(covers(by, name, &parsed));
+            if let Some(old) = old {
+                settled!(covers_stored(by, name, &old));
             } else if of != ALL_TENANTS && rows::policy(view, ALL_TENANTS, name)?.is_some() {
                 // It would change what the users mean who have that one.
                 refuse!(
@@ -46,7 +74,12 @@ impl Identities {
                     "there is a policy {name} for all tenants; choose another name"
                 );
             }
-            let change = IdentityChange::Put(rows::policy_key(of, name), row.clone());
+            let row = rows::encode(&rows::PolicyRow {
+                text: parsed.text().to_owned(),
+                changed_ms,
+                dialect,
+            });
+            let change = IdentityChange::Put(rows::policy_key(of, name), row);
             Ok(Ok((change, ())))
         };
         self.kv.change_identity(plan).await
@@ -66,7 +99,7 @@ impl Identities {
             let Some(old) = rows::policy(view, of, name)? else {
                 return Ok(Err(no_policy(name)));
             };
-            settled!(parse(old.text.as_bytes()).and_then(|old| covers(by, name, &old)));
+            settled!(covers_stored(by, name, &old));
             let users = rows::users(view, (of != ALL_TENANTS).then_some(of))?;
             let mut users = users.iter();
             if let Some((tenant, user, _)) =

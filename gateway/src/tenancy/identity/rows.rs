@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::sealed::Sealed;
+use crate::auth::policy::Dialect;
 
 /// Policies of all tenants belong to it. No tenant has this id.
 pub const ALL_TENANTS: TenantId = TenantId(0);
@@ -45,6 +46,9 @@ pub struct Key {
     /// The text of a policy that narrows what the key may do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
+    /// Of `policy`. Another one than AWS's needs cluster version 7.
+    #[serde(default, skip_serializing_if = "Dialect::is_aws")]
+    pub policy_dialect: Dialect,
     /// Its tenant has bucket names of its own. Builds that do not know them cannot read this row, and refuse the key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub own_names: bool,
@@ -55,6 +59,9 @@ pub struct Key {
 pub struct PolicyRow {
     pub text: String,
     pub changed_ms: u64,
+    /// Another one than AWS's needs cluster version 7.
+    #[serde(default, skip_serializing_if = "Dialect::is_aws")]
+    pub dialect: Dialect,
 }
 
 fn key(kind: u8, tenant: TenantId, name: &str) -> Bytes {

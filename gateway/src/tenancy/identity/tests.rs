@@ -264,3 +264,32 @@ async fn every_node_knows_on_which_day_a_key_was_last_used() {
     assert_eq!(of_there.days().await.len(), 2);
     world.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn existing_store_keeps_awss_dialect_after_its_upgrade() {
+    use minikv_core::kv::{ClusterVersion, POLICY_DIALECTS};
+
+    for (created_with, expected) in [
+        (Some(ClusterVersion(6)), Dialect::Aws),
+        (None, Dialect::Minio),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut options = NodeOptions::new(dir.path());
+        options.limits.segment_bytes = Some(8 << 20);
+        options.max_initial_version = created_with;
+        let node = Node::start(Env::real(), options).await.unwrap();
+        let identities =
+            Identities::new(node.kv(), Arc::new(KeyStore::new()), SharedRing::default());
+        let root = Principal::root("k");
+        let by = Rights {
+            who: &root,
+            all_tenants: true,
+        };
+        let text = br#"{"Statement":{"Effect":"Allow","Action":"kms:*"}}"#;
+        let put = identities.put_policy(by, None, "p", text, Some(Dialect::Minio));
+        put.await.unwrap();
+        assert!(node.kv().cluster_version() >= POLICY_DIALECTS);
+        assert_eq!(identities.dialect_of_minio_api().await.unwrap(), expected);
+        node.shutdown(Duration::from_secs(5)).await;
+    }
+}

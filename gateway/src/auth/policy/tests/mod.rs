@@ -1,4 +1,5 @@
 mod builtin;
+mod dialects;
 mod documented;
 mod generated;
 mod naive;

@@ -1,0 +1,72 @@
+//! The two ways to read the policy of a user: as AWS does, or as MinIO does.
+//!
+//! Always true: a stored policy keeps the dialect that it was created with, so its meaning never changes.
+//!
+//! Elsewhere: what MinIO's action names mean (`minio_actions`), how its resources match buckets (`resources`).
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::statement::{Effect, Statement};
+use super::{Policy, minio_actions};
+use crate::auth::action::{Action, Scope};
+
+/// Whose rules a policy is evaluated by.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Dialect {
+    #[default]
+    Aws,
+    /// `arn:aws:s3:::BUCKET/*` also covers the bucket itself, and MinIO's action names are accepted.
+    Minio,
+}
+
+impl Dialect {
+    pub fn is_aws(&self) -> bool {
+        *self == Dialect::Aws
+    }
+}
+
+impl fmt::Display for Dialect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Dialect::Aws => "aws",
+            Dialect::Minio => "minio",
+        })
+    }
+}
+
+impl Policy {
+    /// How MinIO's reading of this text differs from AWS's. `None`: it does not, apart from what an Allow implies for versions.
+    pub fn dialect_difference(&self) -> Option<String> {
+        // A text that only MinIO's dialect accepts has one reading.
+        let as_aws = Policy::parse_user(self.text.as_bytes(), Dialect::Aws).ok()?;
+        let mut statements = as_aws.statements.iter().enumerate();
+        statements.find_map(|(number, statement)| {
+            let difference = difference(statement)?;
+            Some(format!("{}: {difference}", as_aws.describe(number)))
+        })
+    }
+}
+
+fn difference(statement: &Statement) -> Option<String> {
+    let has = |action: &&Action| statement.actions.has(**action);
+    let mut actions = Action::ALL.iter().filter(has);
+    if let Some(action) = actions.find(|action| action.scope() == Scope::Bucket)
+        && !statement.resources.cover_same_buckets_in_both_dialects()
+    {
+        return Some(format!(
+            "the dialects disagree on which buckets its resources cover, for example for {}",
+            action.name()
+        ));
+    }
+    if statement.effect == Effect::Allow {
+        return None;
+    }
+    let implied = minio_actions::with_implied(statement.actions, Effect::Deny);
+    let mut others = Action::ALL.iter().filter(|action| !has(action));
+    let also = others.find(|action| implied.has(**action))?;
+    Some(format!("only MinIO's dialect also denies {}", also.name()))
+}

@@ -1,0 +1,171 @@
+//! MinIO's dialect. The expected results for S3 actions are those of a MinIO server of January 2025.
+
+use crate::auth::action::Action::{self, *};
+use crate::auth::policy::{Dialect, Kind, NoFacts, Policy, Question, Resource, Verdict, Who};
+
+const APP: Resource<'static> = Resource::Bucket("app");
+const OBJECT: Resource<'static> = Resource::Object {
+    bucket: "app",
+    key: "alice/k",
+};
+
+fn document(statements: &str) -> String {
+    let statements = statements.replace('\'', "\"");
+    format!(r#"{{"Version":"2012-10-17","Statement":[{statements}]}}"#)
+}
+
+fn statement(effect: &str, action: &str, resource: &str) -> String {
+    format!("{{'Effect':'{effect}','Action':'{action}','Resource':'arn:aws:s3:::{resource}'}}")
+}
+
+fn parse(statements: &str, dialect: Dialect) -> Policy {
+    Policy::parse_user(document(statements).as_bytes(), dialect).unwrap()
+}
+
+fn allows(policy: &Policy, action: Action, resource: Resource<'_>) -> bool {
+    let question = Question {
+        who: Who::Somebody {
+            account: "000000000001",
+            user: Some("alice"),
+            canonical_id: "id",
+        },
+        action,
+        resource,
+        facts: &NoFacts,
+    };
+    matches!(policy.says(&question), Verdict::Allow(_))
+}
+
+#[test]
+fn object_pattern_covers_its_bucket_only_in_minios_dialect() {
+    for (pattern, in_aws, in_minio) in [
+        ("app/*", false, true),
+        ("app/", false, true),
+        ("*/*", false, true),
+        ("app", true, true),
+        ("app*", true, true),
+        ("*", true, true),
+        ("*pp", true, false),
+        ("app/alice/*", false, false),
+        ("app/${aws:username}*", false, false),
+    ] {
+        let allow = statement("Allow", "s3:*", pattern);
+        let deny = statement("Deny", "s3:*", pattern);
+        let deny = format!("{},{deny}", statement("Allow", "s3:*", "*"));
+        for (dialect, covers) in [(Dialect::Aws, in_aws), (Dialect::Minio, in_minio)] {
+            let (allow, deny) = (parse(&allow, dialect), parse(&deny, dialect));
+            assert_eq!(allows(&allow, ListBucket, APP), covers, "{pattern}");
+            assert_eq!(allows(&deny, PutBucketPolicy, APP), !covers, "{pattern}");
+            let differs = allow.dialect_difference().is_some();
+            assert_eq!(differs, in_aws != in_minio, "{pattern}");
+        }
+    }
+}
+
+#[test]
+fn policy_that_names_bucket_and_objects_has_one_reading() {
+    let both =
+        "{'Effect':'Allow','Action':'s3:*','Resource':['arn:aws:s3:::app','arn:aws:s3:::app/*']}";
+    for same in [both, &statement("Allow", "s3:GetObject", "app/*")] {
+        assert_eq!(parse(same, Dialect::Aws).dialect_difference(), None);
+    }
+    let deny = parse(&statement("Deny", "s3:DeleteObject", "app/*"), Dialect::Aws);
+    let difference = deny.dialect_difference().unwrap();
+    assert!(
+        difference.contains("s3:DeleteObjectVersion"),
+        "{difference}"
+    );
+}
+
+#[test]
+fn object_actions_cover_versions_in_minios_dialect() {
+    for (named, action, resource, is_denied_too) in [
+        ("s3:GetObject", GetObjectVersion, OBJECT, true),
+        ("s3:GetObjectVersion", GetObject, OBJECT, true),
+        ("s3:DeleteObject", DeleteObjectVersion, OBJECT, true),
+        ("s3:GetObjectTagging", GetObjectVersionTagging, OBJECT, true),
+        ("s3:ListBucket", ListBucketVersions, APP, false),
+    ] {
+        let allow = statement("Allow", named, "*");
+        assert!(allows(&parse(&allow, Dialect::Minio), action, resource));
+        assert!(!allows(&parse(&allow, Dialect::Aws), action, resource));
+        let deny = statement("Deny", named, "*");
+        let deny = format!("{},{deny}", statement("Allow", "s3:*", "*"));
+        let deny = parse(&deny, Dialect::Minio);
+        assert_eq!(allows(&deny, action, resource), !is_denied_too, "{named}");
+    }
+}
+
+#[test]
+fn admin_actions_grant_only_what_is_as_powerful() {
+    let granted = |statements: &str| -> Vec<Action> {
+        let policy = parse(statements, Dialect::Minio);
+        let all = Action::ALL.iter().copied();
+        let all = all.filter(|action| action.name().starts_with("minikv:"));
+        all.filter(|action| allows(&policy, *action, Resource::Service))
+            .collect()
+    };
+    let allow = |action: &str| format!("{{'Effect':'Allow','Action':['{action}']}}");
+    assert_eq!(granted(&allow("admin:ServerInfo")), [ReadStatus]);
+    assert_eq!(granted(&allow("admin:CreateUser")), [ManageUsers]);
+    let with_resource = statement("Allow", "admin:Prometheus", "*");
+    assert_eq!(granted(&with_resource), [ReadStatus]);
+    for nothing in [
+        allow("admin:ListUsers"),
+        allow("admin:CreateServiceAccount"),
+        allow("admin:Heal"),
+        allow("admin:NoSuchAction"),
+        allow("kms:*"),
+        allow("sts:AssumeRoleWithWebIdentity"),
+        statement("Allow", "*", "app/*"),
+        "{'Effect':'Allow','NotAction':'admin:*','Resource':'*'}".to_owned(),
+    ] {
+        assert_eq!(granted(&nothing), [], "{nothing}");
+    }
+    let all = granted(&allow("admin:*"));
+    assert!(all.contains(&ManageUsers) && !all.contains(&ManageTenants));
+    let deny = "{'Effect':'Deny','Action':'admin:DeleteUser'}";
+    let rest = granted(&format!("{},{deny}", allow("admin:*")));
+    assert!(rest.contains(&ManagePolicies) && !rest.contains(&ManageUsers));
+}
+
+#[test]
+fn extent_of_a_policy_follows_its_dialect() {
+    let everything = statement("Allow", "s3:*", "*/*");
+    assert!(parse(&everything, Dialect::Minio).always_allows(DeleteBucket));
+    assert!(!parse(&everything, Dialect::Aws).always_allows(DeleteBucket));
+    let admin = parse("{'Effect':'Allow','Action':'admin:*'}", Dialect::Minio);
+    assert!(admin.can_allow(ManageCluster) && admin.always_allows(ManageUsers));
+    let delete = statement("Allow", "s3:DeleteObject", "*");
+    assert!(parse(&delete, Dialect::Minio).can_allow(DeleteObjectVersion));
+}
+
+#[test]
+fn minios_dialect_accepts_what_minio_stores() {
+    for of_minio in [
+        "{'Effect':'Allow','Action':['kms:*'],'Resource':['arn:minio:kms:::key*']}",
+        "{'Effect':'Allow','Principal':{'AWS':['*']},'Action':'s3:*','Resource':'*'}",
+        "{'Sid':null,'Effect':'Allow','Action':'s3:*','Resource':'*','NotResource':null}",
+        &statement("Allow", "s3:*", "${jwt:preferred_username}/*"),
+    ] {
+        assert!(parse(of_minio, Dialect::Minio).uses_minio_features());
+        assert!(Policy::parse(document(of_minio).as_bytes(), Kind::User).is_err());
+    }
+    let own = statement("Allow", "s3:*", "app/${aws:userid}/*");
+    assert!(allows(&parse(&own, Dialect::Minio), GetObject, OBJECT));
+    let misspelt = document(&statement("Deny", "s3:GetObjekt", "*"));
+    assert!(Policy::parse_user(misspelt.as_bytes(), Dialect::Minio).is_err());
+}
+
+#[test]
+fn names_that_older_builds_reject_are_flagged() {
+    let plain = document(&statement("Allow", "s3:*", "*"));
+    for (text, is_new) in [
+        (plain.replacen('{', r#"{"ID":"x","#, 1), true),
+        (plain.replace("s3:*", "s3:HeadBucket"), true),
+        (plain, false),
+    ] {
+        let policy = Policy::parse(text.as_bytes(), Kind::User).unwrap();
+        assert_eq!(policy.uses_minio_features(), is_new, "{text}");
+    }
+}

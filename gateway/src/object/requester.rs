@@ -1,0 +1,87 @@
+//! Who requested a change, as the change feed records it. Opaque to the core.
+
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use prost::Message;
+
+/// The kind of request that created an object in one piece.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum WriteMethod {
+    #[default]
+    Put = 0,
+    Copy = 1,
+    /// A browser form.
+    Post = 2,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Requester {
+    /// A user name, the access key of a caller that is no user, or `Anonymous`. Empty: unknown.
+    pub principal: String,
+    pub address: Option<IpAddr>,
+    pub method: WriteMethod,
+}
+
+/// Numbers are final.
+#[derive(Clone, PartialEq, Message)]
+struct Wire {
+    #[prost(string, tag = "1")]
+    principal: String,
+    /// 4 or 16 bytes.
+    #[prost(bytes = "vec", tag = "2")]
+    address: Vec<u8>,
+    #[prost(uint32, tag = "3")]
+    method: u32,
+}
+
+impl Requester {
+    pub fn encode(principal: &str, address: Option<IpAddr>, method: WriteMethod) -> Bytes {
+        let wire = Wire {
+            principal: principal.to_owned(),
+            address: match address {
+                None => Vec::new(),
+                Some(IpAddr::V4(address)) => address.octets().to_vec(),
+                Some(IpAddr::V6(address)) => address.octets().to_vec(),
+            },
+            method: method as u32,
+        };
+        wire.encode_to_vec().into()
+    }
+
+    /// What is missing or unreadable is unknown: that must not hold up the events behind it.
+    pub fn decode(origin: &[u8]) -> Requester {
+        let wire = Wire::decode(origin).unwrap_or_default();
+        let v4 = <[u8; 4]>::try_from(&*wire.address).map(IpAddr::from);
+        let v6 = <[u8; 16]>::try_from(&*wire.address).map(IpAddr::from);
+        Requester {
+            principal: wire.principal,
+            address: v4.or(v6).ok(),
+            method: match wire.method {
+                1 => WriteMethod::Copy,
+                2 => WriteMethod::Post,
+                _ => WriteMethod::Put,
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::object::etag::hex;
+
+    #[test]
+    fn bytes_of_a_requester_never_change() {
+        let v4 = Requester::encode("al", Some([192, 0, 2, 1].into()), WriteMethod::Copy);
+        assert_eq!(hex(&v4), "0a02616c1204c00002011801");
+        let requester = Requester {
+            principal: "al".to_owned(),
+            address: Some([1u16; 8].into()),
+            method: WriteMethod::Post,
+        };
+        let v6 = Requester::encode("al", requester.address, requester.method);
+        assert_eq!(Requester::decode(&v6), requester);
+        assert_eq!(Requester::decode(b""), Requester::default());
+    }
+}

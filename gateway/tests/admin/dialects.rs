@@ -1,0 +1,105 @@
+//! Policies that arrive through MinIO's admin API.
+
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::Key;
+use super::process::{Server, fails, ok, run, text};
+
+const OBJECTS_OF_APP: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":["s3:*"],"Resource":["arn:aws:s3:::app/*"]}]}"#;
+
+fn put_as_mc(dir: &Path, server: &Server, name: &str, policy: &str) -> (u16, String) {
+    let path = format!("/minio/admin/v3/add-canned-policy?name={name}");
+    Key::of_root(dir).send(&server.s3, "s3", "PUT", &path, policy.as_bytes())
+}
+
+fn dialect_of(dir: &Path, name: &str) -> String {
+    let lines = ok(dir, &["policy", "ls", "--json"]);
+    let mut lines = lines
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let line = lines.find(|line| line["name"] == name).unwrap();
+    line["dialect"].as_str().unwrap().to_owned()
+}
+
+fn user(dir: &Path, name: &str, policy: &str) -> Key {
+    ok(dir, &["user", "create", name, "--policy", policy]);
+    let made = ok(dir, &["access-key", "create", "--user", name, "--json"]);
+    Key::of(&serde_json::from_str(&made).unwrap())
+}
+
+#[test]
+fn policy_keeps_the_dialect_that_it_was_created_with() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start(dir, &[]);
+    ok(dir, &["bucket", "create", "app"]);
+    std::fs::write(dir.join("app.json"), OBJECTS_OF_APP).unwrap();
+    ok(dir, &["policy", "put", "of-aws", "app.json"]);
+    assert_eq!(put_as_mc(dir, &server, "of-minio", OBJECTS_OF_APP).0, 200);
+    // Each is overwritten the other way.
+    ok(dir, &["policy", "put", "of-minio", "app.json"]);
+    assert_eq!(put_as_mc(dir, &server, "of-aws", OBJECTS_OF_APP).0, 200);
+    let (_, refused) = fails(
+        dir,
+        &["policy", "put", "of-aws", "app.json", "--dialect", "minio"],
+    );
+    assert!(refused.contains("cannot change"), "{refused}");
+    assert_eq!(
+        ok(dir, &["policy", "get", "of-minio"]).trim(),
+        OBJECTS_OF_APP
+    );
+
+    let (alice, bob) = (user(dir, "alice", "of-minio"), user(dir, "bob", "of-aws"));
+    let get = |who: &Key, path| who.send(&server.s3, "s3", "GET", path, b"");
+    assert_eq!([get(&alice, "/app").0, get(&alice, "/demo").0], [200, 403]);
+    assert_eq!([get(&bob, "/app").0, get(&bob, "/").0], [403, 403]);
+    let (_, buckets) = get(&alice, "/");
+    assert!(
+        buckets.contains("<Name>app<") && !buckets.contains("<Name>demo<"),
+        "{buckets}"
+    );
+
+    let explained = ok(
+        dir,
+        &[
+            "policy",
+            "explain",
+            "--user",
+            "alice",
+            "s3:ListBucket",
+            "app",
+        ],
+    );
+    assert!(explained.contains("policy dialect: minio"), "{explained}");
+    let doctor = text(&run(dir, &["doctor"]).stdout);
+    assert!(
+        doctor.contains("policy of-aws is evaluated in the aws dialect"),
+        "{doctor}"
+    );
+
+    server.stop();
+    let server = Server::start(dir, &["--minio-policy-dialect", "aws"]);
+    for name in ["of-minio", "later"] {
+        assert_eq!(put_as_mc(dir, &server, name, OBJECTS_OF_APP).0, 200);
+    }
+    assert_eq!(
+        [dialect_of(dir, "of-minio"), dialect_of(dir, "later")],
+        ["minio", "aws"]
+    );
+}
+
+#[test]
+fn admin_actions_of_minio_cannot_be_granted_by_a_user_who_lacks_them() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start(dir, &[]);
+    let boss = user(dir, "boss", "tenant-admin");
+    for (action, status) in [("admin:CreateUser", 200), ("kms:*", 200), ("admin:*", 403)] {
+        let policy = format!(r#"{{"Statement":[{{"Effect":"Allow","Action":["{action}"]}}]}}"#);
+        let path = "/minio/admin/v3/add-canned-policy?name=new";
+        let (got, said) = boss.send(&server.s3, "s3", "PUT", path, policy.as_bytes());
+        assert_eq!(got, status, "{action}: {said}");
+    }
+}
