@@ -14,7 +14,7 @@ use crate::outbound::xml::{Element, url_decoded};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv ls                      bucket kv (`minikv bucket ls` lists the buckets)
+  minikv ls                      your default bucket (`minikv bucket ls` lists the buckets)
   minikv ls photos/              the first level of bucket photos
   minikv ls photos/2026/         the next level under a prefix
   minikv ls -r photos/ --json    every object, one JSON object per line")]

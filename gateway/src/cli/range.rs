@@ -16,7 +16,7 @@ const PAGE: u32 = 1_000;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv range                             every key of bucket kv
+  minikv range                             every key of your default bucket
   minikv range kv/jobs/ --values           with the values of up to 1 MiB
   minikv range kv/jobs/ --limit 1          the first one
   minikv range photos/ --start 2026/ --end 2027/ --json

@@ -29,7 +29,7 @@ const SILENCE: Duration = Duration::from_secs(60);
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv watch                      every key of bucket kv, and then each change
+  minikv watch                      every key of your default bucket, and then each change
   minikv watch kv/cfg/ --new        only what happens from now on below cfg/
   minikv watch photos/ --json       a line of JSON each, for programs:
       {\"type\":\"put\",\"key\":\"photos/a.jpg\",\"revision\":\"00000000002a1000\",\"previous\":...,\"token\":\"T\"}
