@@ -215,23 +215,12 @@ fn instead_of(event: &str) -> &'static str {
     }
 }
 
-/// The rules that replace `before`. An unchanged rule keeps its position in the feed and its meaning, except that it gives up copies and
-/// forms if another rule now subscribes to them.
+/// The rules that replace `before`. An unchanged rule keeps its position in the feed and its meaning.
 pub fn replacing(before: &[Rule], rules: &[Rule]) -> Vec<Rule> {
-    let mut replaced: Vec<Rule> = rules
+    rules
         .iter()
         .map(|rule| rule.going_on_from(before))
-        .collect();
-    for (number, rule) in replaced.iter_mut().enumerate() {
-        let mut others = rules
-            .iter()
-            .enumerate()
-            .filter(|(other, _)| *other != number);
-        if !rule.exact_put && others.any(|(_, other)| other.overlaps(rule)) {
-            rule.exact_put = true;
-        }
-    }
-    replaced
+        .collect()
 }
 
 /// Refuses rules that AWS refuses, and those that would never tell of anything.
@@ -408,9 +397,10 @@ mod tests {
                 assert_eq!(rule.name_of(event), EventName::Put);
             }
         }
-        let copies = rule("b", &["s3:ObjectCreated:Copy"], "", "");
+        let copies = rule("b", &["s3:ObjectCreated:Copy"], "logs/", "");
         let both = replacing(&old, &[new, copies]);
-        assert_eq!(check(&both), Ok(()), "a change is in one rule at most");
+        assert!(both[0].wants(EventName::Copy, &put("k", 5)));
+        assert!(both[0].wants(EventName::Post, &put("logs/k", 5)));
     }
 
     #[test]

@@ -83,15 +83,15 @@ pub fn names(sources: &Sources, most: usize) -> Vec<String> {
     names.take(most).collect()
 }
 
-/// The rule that asks for a change. There is one at most.
+/// The rule that asks for a change. A rule that names the event takes precedence over a `Put` rule from before cluster version 7.
 pub fn rule_of<'a>(
     sources: &'a Sources,
     change: &KeyChange,
 ) -> Option<(&'a Source, &'a Rule, EventName)> {
     let event = EventName::of(change)?;
     let source = sources.get(&change.bucket)?;
-    let mut rules = source.rules.iter();
-    let rule = rules.find(|rule| rule.wants(event, change))?;
+    let matching = source.rules.iter().filter(|rule| rule.wants(event, change));
+    let rule = matching.min_by_key(|rule| rule.name_of(event) != event)?;
     Some((source, rule, rule.name_of(event)))
 }
 

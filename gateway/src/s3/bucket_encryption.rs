@@ -105,8 +105,13 @@ fn method(apply: ServerSideEncryptionByDefault) -> Result<DefaultMethod, WireErr
 fn blocks_customer_keys(xml: &[u8]) -> Result<Option<bool>, WireError> {
     request_xml::read(xml, |document| {
         let lists = document.all("Rule").flat_map(|rule| rule.all(BLOCKED));
+        let lists: Vec<_> = lists.collect();
+        // s3s never sees this element, so it cannot reject one that is in the wrong place.
+        if lists.len() != document.count_descendants(BLOCKED) {
+            return Err(WireError::malformed_xml());
+        }
         let mut blocks = None;
-        for entry in lists.flat_map(|list| &list.children) {
+        for entry in lists.iter().flat_map(|list| &list.children) {
             let this = match (entry.name, entry.value.as_str()) {
                 ("EncryptionType", "SSE-C") => true,
                 ("EncryptionType", "NONE") => false,

@@ -44,7 +44,9 @@ pub fn transport(
     let peer = peer.to_canonical();
     let is_proxy = proxies.iter().any(|network| network.contains(peer));
     let forwarded_tls = is_proxy.then(|| forwarded_tls(headers)).flatten();
-    let tls_version = secured.and_then(|secured| secured.version.strip_prefix("TLSv"));
+    // The version that a proxy uses says nothing about the client's.
+    let direct = secured.filter(|_| forwarded_tls.is_none());
+    let tls_version = direct.and_then(|secured| secured.version.strip_prefix("TLSv"));
     (forwarded_tls.is_some() || tls_version.is_some()).then_some(Transport {
         forwarded_tls,
         tls_version,

@@ -144,6 +144,9 @@ async fn blocked_encryption_type_rejects_new_objects_only() {
             "<ServerSideEncryptionConfiguration><Rule>{default}<BlockedEncryptionTypes><EncryptionType>{blocked}</EncryptionType></BlockedEncryptionTypes></Rule></ServerSideEncryptionConfiguration>"
         ))
     };
+    let misplaced = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule><BlockedEncryptionTypes><EncryptionType>SSE-C</EncryptionType></BlockedEncryptionTypes></ServerSideEncryptionConfiguration>";
+    let rejected = world.put("/bucket?encryption").body(misplaced).send().await;
+    assert_eq!(rejected.one("Code"), "MalformedXML");
     assert_eq!(configure("", "SSE-C").send().await.status, 200);
     assert_eq!(
         world

@@ -82,13 +82,7 @@ pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
         let what = format!("{place} lies in the store that is to be backed up");
         return Err(Failure::new(Exit::Usage, what).fix("name another disk or another store"));
     }
-    let taken = take::run(
-        Client::admin(target)?.for_transfers()?,
-        &place,
-        args.full,
-        output,
-    )
-    .await?;
+    let taken = take::run(Client::admin(target)?, &place, args.full, output).await?;
     let backup = &taken.manifest;
     // Older backups may have what this one lacks.
     let keep = args.keep.filter(|_| backup.lost() == 0);

@@ -30,6 +30,8 @@ fn changed_on_its_way() -> Failure {
 impl Source {
     pub async fn begin(client: Client) -> Result<Source, Failure> {
         let begun = client.send_json(call(Method::POST)).await?;
+        // Only now: each attempt to begin pauses writes, so that request is not retried for long.
+        let client = client.for_transfers()?;
         Ok(Source { client, begun })
     }
 

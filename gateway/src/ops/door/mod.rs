@@ -247,9 +247,14 @@ pub(super) async fn open_listing<'a>(
     let who = ctx.identities().confirm_now(caller.principal()).await?;
     let caller = caller.as_now(who);
     let (action, target) = (Action::ListAllMyBuckets, Target::Service { bucket: None });
+    // The policies of a key or a session only restrict, so they must not widen the listing.
     let of_minio = || {
-        caller
-            .policies()
+        let attached = caller
+            .member
+            .iter()
+            .flat_map(|member| member.policies.iter());
+        attached
+            .map(|attached| &*attached.policy)
             .filter(|policy| !policy.dialect().is_aws())
     };
     let shown = match permit(&caller, action, &target, SaidTags::default()) {

@@ -58,8 +58,8 @@ fn a_value_is_read_as_it_is_meant() {
             "<AllowedOrigin>https://example.org</AllowedOrigin>",
         ),
         (
-            "<a b=“c”><Days>&#x31;<![CDATA[0]]></Days></a>",
-            "<a b=\"c\"><Days>10</Days></a>",
+            "<a xmlns=“c”><Days>&#x31;<![CDATA[0]]></Days></a>",
+            "<a xmlns=\"c\"><Days>10</Days></a>",
         ),
     ] {
         assert_eq!(read(typed).unwrap(), meant);
@@ -131,8 +131,8 @@ fn elements_stay_on_their_lines() {
             "\n\n<a>\n<Key>x\ny</Key></a>",
         ),
         (
-            "<a\n b='c'>\n<Days>\n7\n</Days>\n<Days>8</Days></a>",
-            "<a\n b='c'>\n<Days>7</Days>\n\n\n<Days>8</Days></a>",
+            "<a\n xmlns='c'>\n<Days>\n7\n</Days>\n<Days>8</Days></a>",
+            "<a\n xmlns='c'>\n<Days>7</Days>\n\n\n<Days>8</Days></a>",
         ),
     ] {
         assert_eq!(read(sent).unwrap(), meant);

@@ -28,6 +28,12 @@ impl Element<'_> {
         self.children.iter().filter(move |child| child.name == name)
     }
 
+    /// How many elements of this name it contains, at any depth.
+    pub fn count_descendants(&self, name: &str) -> usize {
+        let count = |child: &Self| usize::from(child.name == name) + child.count_descendants(name);
+        self.children.iter().map(count).sum()
+    }
+
     /// An error about this element, with its line.
     pub fn wrong(&self, text: &str, why: &str) -> String {
         at_line(text, self.at, why)
@@ -103,7 +109,8 @@ pub fn parse(text: &str) -> Result<Element<'_>, String> {
             (None, Some(value), None) => {
                 let value = value.map_err(|error| wrong(&error.to_string()))?;
                 // Some programs end a body with NUL or Ctrl-Z.
-                if value.chars().any(|c| !c.is_whitespace() && !c.is_control()) {
+                let has_text = value.chars().any(|c| !c.is_whitespace() && !c.is_control());
+                if has_text && text.contains('<') {
                     return Err(wrong("there is text outside of the document's element"));
                 }
             }
