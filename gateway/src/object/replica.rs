@@ -3,7 +3,7 @@
 //! ```text
 //!   x-amz-meta-minikv-replica: 0f3a…(store)-7(bucket)-00000000002a1000(revision)-9c41…(for this key)
 //! ```
-//! Every S3 store keeps metadata, so it can be asked what it has already. If the metadata has no room for the mark, it is a tag instead.
+//! Every S3 store keeps metadata, so it can be asked what it has already. If the mark does not fit in the metadata, it is a tag instead.
 //!
 //! Always true:
 //! * of two marks with the same source on one key, the one with the higher revision is newer;

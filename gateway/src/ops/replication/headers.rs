@@ -28,7 +28,7 @@ pub struct Sent<'a> {
     /// `None`: the destination's default.
     pub storage_class: Option<&'a str>,
     pub mark: &'a str,
-    /// Set if the metadata has no room for the mark.
+    /// Set if the mark does not fit in the metadata.
     pub is_mark_a_tag: bool,
 }
 

@@ -37,7 +37,7 @@ enum Listed {
 pub struct Replica {
     pub id: String,
     revision: Revision,
-    /// Its mark, if that is a tag because the metadata had no room for it.
+    /// Its mark, if that is a tag because it did not fit in the metadata.
     pub mark_tag: Option<String>,
 }
 
