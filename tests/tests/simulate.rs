@@ -228,3 +228,14 @@ fn unreferenced_item_does_not_keep_a_lost_segment_reported() {
     );
     assert!(said.contains(" 0 failed"), "{said}");
 }
+
+/// In this seed a follower reads a corrupt block while it applies an entry, and a merge then removes the corrupt file.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
+fn replica_stopped_by_a_corrupt_row_restarts_after_the_file_is_gone() {
+    let said = simulate_with(
+        "swarm",
+        &["--from", "201253", "--seeds", "1", "--nodes", "3"],
+    );
+    assert!(said.contains(" 0 failed"), "{said}");
+}

@@ -65,6 +65,9 @@ impl EntryError {
             self,
             EntryError::Log(LogError::EntryDamaged { .. } | LogError::Io { .. })
                 | EntryError::Engine(EngineError::Damaged { .. } | EngineError::Io { .. })
+                | EntryError::Apply(ApplyError::Engine(
+                    EngineError::Damaged { .. } | EngineError::Io { .. }
+                ))
         )
     }
 }
@@ -238,5 +241,26 @@ impl Mark {
             at: self.at.map(before),
             membership: self.membership.clone(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_row_does_not_stop_a_replica_permanently() {
+        let failed_read = EngineError::Io {
+            step: "read 1.run".to_owned(),
+            cause: Arc::new(io::Error::other("input/output error")),
+        };
+        let corrupt = EngineError::Damaged {
+            file: "1.run".to_owned(),
+            what: "checksum mismatch".to_owned(),
+        };
+        for error in [failed_read, corrupt] {
+            assert!(EntryError::Apply(error.into()).may_pass());
+        }
+        assert!(!EntryError::Apply(ApplyError::UnknownEntry { index: 7 }).may_pass());
     }
 }
