@@ -30,6 +30,7 @@ pub mod kv;
 pub mod object;
 pub mod ops;
 pub mod outbound;
+mod renamed;
 pub mod s3;
 #[allow(
     clippy::disallowed_methods,

@@ -87,8 +87,8 @@ fn imports_against(package: &str, src: &str) -> Vec<String> {
             parts[0].trim_end_matches(".rs"),
             inner.to_str().unwrap().contains("test"),
         );
-        // `planted` and `skipped` serve tests, and belong to no layer.
-        if is_test || ["lib", "main", "planted", "skipped"].contains(&room) {
+        // `planted` and `skipped` serve tests, and `renamed` keeps released paths. They belong to no layer.
+        if is_test || ["lib", "main", "planted", "renamed", "skipped"].contains(&room) {
             continue;
         }
         let depth = parts.len() - usize::from(parts.ends_with(&["mod.rs"]));

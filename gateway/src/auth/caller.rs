@@ -21,6 +21,7 @@ pub struct Caller {
     said: Option<Arc<Said>>,
     overrides: Option<Arc<[Override]>>,
     method: WriteMethod,
+    has_ended_upload: bool,
 }
 
 /// A header or parameter as policies see it, instead of the one in the request. `None`: it counts as not sent.
@@ -126,6 +127,7 @@ impl Caller {
             said: None,
             overrides: None,
             method: WriteMethod::Put,
+            has_ended_upload: false,
         }
     }
 
@@ -168,6 +170,18 @@ impl Caller {
         Caller { method, ..self }
     }
 
+    /// The same caller and request, about a multipart upload that has ended. The headers that it was created with are gone.
+    pub(crate) fn with_ended_upload(&self) -> Caller {
+        Caller {
+            has_ended_upload: true,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn has_ended_upload(&self) -> bool {
+        self.has_ended_upload
+    }
+
     /// What the change feed records with its writes.
     pub fn origin(&self) -> bytes::Bytes {
         let principal = match self.role {
@@ -206,6 +220,7 @@ impl Caller {
             said: None,
             overrides: None,
             method: WriteMethod::Put,
+            has_ended_upload: false,
         }
     }
 

@@ -163,6 +163,10 @@ impl CallFacts<'_> {
 }
 
 impl Facts for CallFacts<'_> {
+    fn is_unknown(&self, key: &str) -> bool {
+        self.caller.has_ended_upload() && is_of_upload(key)
+    }
+
     fn get(&self, key: &str) -> Values<'_> {
         let request = self.caller.request();
         if let Some(name) = key.strip_prefix("s3:existingobjecttag/") {

@@ -45,6 +45,8 @@ fn call(method: Method) -> Call {
 async fn find(client: &Client) -> Result<Option<DefaultBucket>, Failure> {
     match client.send_json(call(Method::GET)).await {
         Err(failure) if failure.exit == Exit::NotFound => Ok(None),
+        // Older servers return this to non-root users for unknown paths on the HTTP port.
+        Err(failure) if failure.what.contains("only the root key may do this") => Ok(None),
         found => found.map(Some),
     }
 }

@@ -155,7 +155,7 @@ pub async fn run(args: PutArgs, output: Output) -> Result<(), Failure> {
         let name = name.map_or("KEY".into(), |name| name.to_string_lossy());
         let file = file.map_or("-".into(), |path| path.to_string_lossy());
         output.hint(
-            &format!("{key} is a bucket, too; a key without a bucket lies in bucket {bucket}"),
+            &format!("{key} is also a bucket; a bare key is stored in bucket {bucket}"),
             &format!("minikv put {key}/{name} {file}"),
         );
     }

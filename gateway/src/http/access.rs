@@ -9,14 +9,14 @@
 //!   would look local;
 //! * the signature of a request covers its whole body, which is small here.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::http::{Extensions, HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
 
@@ -31,7 +31,7 @@ use crate::auth::access_key::{KeyStore, Keys};
 use crate::auth::action::Action;
 use crate::auth::authenticate::{AuthError, Expected, Head, Payload, authenticate_whole};
 use crate::auth::bearer::{self, Audience};
-use crate::auth::caller::{self as auth, RequestFacts};
+use crate::auth::caller::{self as auth, ClientAddress, RequestFacts, Transport};
 use crate::auth::canonical;
 use crate::auth::claim;
 use crate::auth::facts::SaidTags;
@@ -52,6 +52,15 @@ const INVITES: [&str; 3] = [
 /// Address of the client. The port's handler adds it to each request.
 #[derive(Clone, Copy, Debug)]
 pub struct Peer(pub SocketAddr);
+
+/// The client's address: the one that a trusted proxy reports, or else the peer's.
+pub(super) fn client_address(extensions: &Extensions) -> Option<IpAddr> {
+    let forwarded = extensions.get::<ClientAddress>().map(|client| client.0);
+    let peer = || Some(extensions.get::<Peer>()?.0.ip());
+    forwarded
+        .or_else(peer)
+        .map(|address| address.to_canonical())
+}
 
 /// Who has signed a request of this port, as an extension of the request and of its answer.
 #[derive(Clone, Debug)]
@@ -194,13 +203,13 @@ impl Gate {
         who: Arc<Principal>,
         now: u64,
     ) -> auth::Caller {
-        let peer = parts.extensions.get::<Peer>();
+        let (tls, tls_version) = Transport::of(&parts.extensions, self.tls);
         let facts = RequestFacts {
             headers: parts.headers.clone(),
             query,
-            address: peer.map(|peer| peer.0.ip().to_canonical()),
-            tls: self.tls,
-            tls_version: None,
+            address: client_address(&parts.extensions),
+            tls,
+            tls_version,
             region: "".into(),
             now,
             signature: None,

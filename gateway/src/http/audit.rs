@@ -8,7 +8,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use minikv_core::kv::KvError;
 
-use super::access::{Administrator, Peer};
+use super::access::{Administrator, client_address};
 use super::audit_target::AuditTarget;
 use super::console::session;
 use super::identity::By;
@@ -64,7 +64,7 @@ pub async fn record(State(state): State<Arc<HttpState>>, request: Request, next:
     let authorization = headers.get(header::AUTHORIZATION).cloned();
     let of_console = session::claimed_key(headers);
     let agent = headers.get(header::USER_AGENT).cloned();
-    let peer = request.extensions().get::<Peer>().map(|peer| peer.0.ip());
+    let peer = client_address(request.extensions());
     let route = request.extensions().get::<MatchedPath>();
     let action = route.and_then(|route| actions::of_route(&method, route.as_str()));
     // The beginning of a backup is recorded, and not each MiB of it.

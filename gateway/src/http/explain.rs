@@ -72,7 +72,7 @@ pub async fn explain(by: By, Query(question): Query<Question>) -> Response {
                 .map(|prefix| ("prefix".to_owned(), (*prefix).to_owned()))
                 .collect(),
             address: question.source_ip.or(by.address),
-            tls: by.state.gate.speaks_tls(),
+            tls: by.is_secure,
             tls_version: None,
             region: ctx.region_name(),
             now,

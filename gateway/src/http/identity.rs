@@ -23,9 +23,10 @@ use schemars::JsonSchema;
 use secrecy::{ExposeSecret, SecretString};
 use serde::{Deserialize, Serialize};
 
-use super::access::{Administrator, Peer};
+use super::access::{Administrator, client_address};
 use super::wire::{Json, Path, Query};
 use super::{HttpState, refusal};
+use crate::auth::caller::Transport;
 use crate::auth::policy::Dialect;
 use crate::tenancy::identity::Identities;
 use crate::tenancy::identity::access_keys::{KeyChange, MadeKey, NewKey};
@@ -271,6 +272,8 @@ pub struct By {
     pub(super) state: Arc<HttpState>,
     pub(super) who: Administrator,
     pub(super) address: Option<IpAddr>,
+    /// Whether the client uses TLS, to this server or to a trusted proxy.
+    pub(super) is_secure: bool,
 }
 
 impl By {
@@ -292,11 +295,11 @@ impl FromRequestParts<Arc<HttpState>> for By {
             let why = "this request needs a signature";
             refusal(StatusCode::FORBIDDEN, "AccessDenied", why)
         })?;
-        let peer = parts.extensions.get::<Peer>();
         Ok(By {
             state: state.clone(),
             who,
-            address: peer.map(|peer| peer.0.ip().to_canonical()),
+            address: client_address(&parts.extensions),
+            is_secure: Transport::of(&parts.extensions, state.gate.speaks_tls()).0,
         })
     }
 }

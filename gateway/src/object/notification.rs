@@ -280,7 +280,7 @@ pub fn of_settings(settings: &Bytes) -> Result<Vec<Rule>, RecordError> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     #![allow(clippy::unwrap_used)]
     use minikv_core::ids::{BucketId, GroupId, VersionId};
     use minikv_core::kv::{ChangeCause, ChangeKind, FeedPosition, Revision};
@@ -300,7 +300,7 @@ mod tests {
         }
     }
 
-    fn put(key: &'static str, index: u64) -> KeyChange {
+    pub(crate) fn put(key: &'static str, index: u64) -> KeyChange {
         KeyChange {
             bucket: BucketId(7),
             key: Bytes::from_static(key.as_bytes()),

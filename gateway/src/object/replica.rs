@@ -81,6 +81,13 @@ pub fn without_mark(metadata: UserMetadata) -> UserMetadata {
     UserMetadata::stored(others.map(pair).collect())
 }
 
+/// As `without_mark`, for a mark that is a tag.
+pub fn without_mark_tag(tags: &Tags) -> Tags {
+    let others = tags.iter().filter(|(name, _)| *name != NAME);
+    let pair = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+    Tags::stored(others.map(pair).collect())
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

@@ -13,7 +13,7 @@ use crate::object::encryption::keys::CustomerKey;
 use crate::object::etag;
 use crate::object::name::ObjectKey;
 use crate::object::record::ObjectRecord;
-use crate::ops::door::{self, Opened};
+use crate::ops::door::{self, Opened, UploadAccess};
 use crate::ops::upload_part::{OpenUpload, find_upload};
 use crate::ops::version::part_record;
 use crate::ops::{OpContext, OpError, VersionName, encryption, lifecycle};
@@ -56,10 +56,14 @@ pub async fn complete_multipart_upload(
     caller: &Caller,
     request: CompleteMultipartUpload,
 ) -> Result<CompleteReply, OpError> {
-    let bucket =
-        door::open_upload(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
+    let access =
+        door::open_completion(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
     let key = ObjectKey::new(request.key.as_str())?;
     complete_plan::check_order(&request.parts)?;
+    let bucket = match access {
+        UploadAccess::Write(bucket) => bucket,
+        UploadAccess::Ended(bucket) => return completed_before(&bucket, &key, &request).await,
+    };
     let upload = match find_upload(&bucket, &key, &request.upload).await {
         Err(OpError::NoSuchUpload { .. }) => {
             return completed_before(&bucket, &key, &request).await;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;
-use crate::object::acl::{self, ObjectAcl};
+use crate::object::acl;
 use crate::object::checksum::Algorithm;
 use crate::object::conditions::{ReadConditions, Verdict};
 use crate::object::copy_plan::{self, Directive};
@@ -16,6 +16,7 @@ use crate::object::encryption::keys::CustomerKey;
 use crate::object::encryption::{Asked, Guard};
 use crate::object::name::ObjectKey;
 use crate::object::record::ObjectRecord;
+use crate::object::replica::without_mark_tag;
 use crate::object::requester::WriteMethod;
 use crate::object::tags::Tags;
 use crate::ops::door::Opened;
@@ -127,7 +128,7 @@ async fn attempt(
     let source_bucket = &source_access.bucket;
     let (source, of_source) = find_source(ctx, source_access, &request.source).await?;
     let copied = match &request.tags {
-        None if !source.new.tags.is_empty() => tags_of(source_bucket, &source)?,
+        None if !source.new.tags.is_empty() => without_mark_tag(&tags_of(source_bucket, &source)?),
         _ => Tags::default(),
     };
     // To copy tags is to read them there and to set them here.
@@ -161,17 +162,11 @@ async fn attempt(
         same_object,
         request.encryption.is_said(),
     )?;
+    let tags = request.tags.as_ref().unwrap_or(&copied);
     let target = Target {
         bucket,
         key,
-        tags: match &request.tags {
-            Some(tags) => new.acl.encode_with(tags),
-            // Mostly there is no ACL on either side.
-            None if !source_access.bucket.may_have_acls() && new.acl == ObjectAcl::default() => {
-                source.new.tags.clone()
-            }
-            None => new.acl.encode_with(&copied),
-        },
+        tags: new.acl.encode_with(tags),
         lock: request.lock,
         conditions: request.conditions.clone(),
     };
@@ -203,16 +198,11 @@ async fn attempt(
             rewrite(content, target, &mut record, guarded, request.algorithm).await?
         }
     };
-    let tags = match &request.tags {
-        Some(tags) => tags.clone(),
-        // The copy exists by now, so unreadable tags must not fail the call: the header is left out.
-        None => Tags::decode(&source.new.tags).unwrap_or_default(),
-    };
     let expiration = lifecycle::expiration(
         ctx,
         bucket,
         key.as_str().as_bytes(),
-        &tags,
+        tags,
         of_source.size(source.new.size),
         written.modified_ms,
     );

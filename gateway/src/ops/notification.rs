@@ -58,8 +58,8 @@ pub async fn put_bucket_notification(
             return Err(OpError::argument(
                 "Queue",
                 format!(
-                    "Unable to validate the following destination configurations: {}: there is no target {target}. Whoever runs the server \
-                     defines it: minikv target add {target} --url URL",
+                    "Unable to validate the following destination configurations: {}: there is no target {target}. An administrator \
+                     can add it: minikv target add {target} --url URL",
                     rule.arn
                 ),
             ));

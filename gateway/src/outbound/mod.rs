@@ -167,7 +167,10 @@ impl Outbound {
 
     // ---- targets ----
 
-    async fn definition(&self, name: &str) -> Result<(Option<Definition>, u64), KvError> {
+    pub(crate) async fn definition(
+        &self,
+        name: &str,
+    ) -> Result<(Option<Definition>, u64), KvError> {
         let row = self.inner.kv.shared_row(TABLE, name.as_bytes()).await?;
         Ok(row.map_or((None, 0), |row| {
             (Definition::decode(&row.value), row.revision)

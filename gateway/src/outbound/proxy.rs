@@ -62,7 +62,19 @@ impl Proxies {
                 url.host()
             )
         };
-        parse(value.trim()).map(Some).ok_or_else(invalid)
+        match parse(value.trim()) {
+            Some(proxy) if is_loopback(&proxy.url) || !is_loopback(url) => Ok(Some(proxy)),
+            None if !is_loopback(url) => Err(invalid()),
+            // A proxy on another machine cannot reach a store on this one's loopback interface.
+            _ => Ok(None),
+        }
+    }
+}
+
+fn is_loopback(url: &TargetUrl) -> bool {
+    match url.host().parse::<IpAddr>() {
+        Ok(address) => address.to_canonical().is_loopback(),
+        Err(_) => url.host().eq_ignore_ascii_case("localhost"),
     }
 }
 
@@ -141,6 +153,16 @@ mod tests {
         }
         let other_scheme = chosen(&[("HTTPS_PROXY", "proxy.test:3128")], "http://a.test");
         assert!(other_scheme.unwrap().is_none());
+    }
+
+    /// Nothing is connected to here.
+    #[test]
+    fn loopback_store_uses_only_a_loopback_proxy() {
+        for store in ["http://127.0.0.1:9000", "http://localhost", "http://[::1]"] {
+            let is_used = |proxy| chosen(&[("HTTP_PROXY", proxy)], store).unwrap().is_some();
+            assert!(!is_used("proxy.test:3128"), "{store}");
+            assert!(is_used("127.0.0.1:3128"), "{store}");
+        }
     }
 
     /// Nothing is connected to here.

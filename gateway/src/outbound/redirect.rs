@@ -10,6 +10,8 @@ use super::address::TargetUrl;
 use super::xml::Element;
 
 const AWS_DOMAINS: [&str; 2] = [".amazonaws.com", ".amazonaws.com.cn"];
+/// Labels under which countries commonly register domains, as in `co.uk`.
+const SECOND_LEVELS: [&str; 7] = ["ac", "co", "com", "edu", "gov", "net", "org"];
 
 /// Where to send a bucket's requests.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -67,7 +69,8 @@ fn is_label(text: &str) -> bool {
 
 /// Such as `eu-central-1`.
 fn looks_like_region(label: &str) -> bool {
-    label.contains('-') && label.ends_with(|last: char| last.is_ascii_digit())
+    let parts: Vec<&str> = label.split('-').collect();
+    matches!(parts[..], [area, _, .., number] if area.len() == 2 && number.parse::<u16>().is_ok())
 }
 
 /// AWS names no endpoint in the response to HEAD, and a virtual-hosted one in others. Its path-style endpoints follow from the region.
@@ -111,10 +114,14 @@ fn allowed(configured: &TargetUrl, bucket: &str, named: &str) -> Option<TargetUr
         .then(|| TargetUrl::origin(url.is_https(), url.host(), url.port()))
 }
 
-/// The labels of a host name without its region. The first label is the service, and the last two are the provider's domain.
+/// The labels of a host name without its region. The first label is the service, and the last two are the provider's domain; three
+/// under a suffix such as `co.uk`.
 fn without_region(host: &str) -> Vec<String> {
     let mut labels: Vec<String> = host.split('.').map(str::to_ascii_lowercase).collect();
-    let mut inner = 1..labels.len().saturating_sub(2);
+    let has_long_suffix = matches!(&labels[..], [.., second, top] if top.len() == 2 && SECOND_LEVELS.contains(&second.as_str()));
+    let mut inner = 1..labels
+        .len()
+        .saturating_sub(2 + usize::from(has_long_suffix));
     if let Some(at) = inner.find(|at| looks_like_region(&labels[*at])) {
         labels.remove(at);
     }
@@ -181,6 +188,12 @@ mod tests {
             "169.254.0.1",
         ] {
             assert_eq!(followed("https://s3.store.test", named), None, "{named}");
+        }
+        for (configured, named) in [
+            ("https://s3.my-store-1.co.uk", "s3.my-other-2.co.uk"),
+            ("https://minio.team-1.host.test", "minio.team-2.host.test"),
+        ] {
+            assert_eq!(followed(configured, named), None, "{named}");
         }
     }
 }

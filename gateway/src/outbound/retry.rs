@@ -15,6 +15,8 @@ use crate::config::Environment;
 
 const ATTEMPTS: &str = "MINIKV_OUTBOUND_ATTEMPTS";
 const TIMEOUT: &str = "MINIKV_OUTBOUND_TIMEOUT_SECONDS";
+const DEFAULT_ATTEMPTS: u32 = 10;
+const DEFAULT_TIMEOUT_SECONDS: u32 = 30;
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
@@ -73,6 +75,10 @@ impl RetryPolicy {
         timeout: None,
     };
 
+    /// `for_transfers` without any variable set.
+    pub const TRANSFERS: RetryPolicy =
+        RetryPolicy::transfers(DEFAULT_ATTEMPTS, DEFAULT_TIMEOUT_SECONDS);
+
     /// For import, backup and replication.
     pub fn for_transfers(environment: &Environment) -> Result<RetryPolicy, String> {
         let number = |name: &str, default: u32| match environment.get(name) {
@@ -83,13 +89,19 @@ impl RetryPolicy {
                     .ok_or_else(|| format!("{name} must be a number from 1 to 3600, not `{text}`"))
             }
         };
-        let attempts = number(ATTEMPTS, 10)?;
-        Ok(RetryPolicy {
+        Ok(RetryPolicy::transfers(
+            number(ATTEMPTS, DEFAULT_ATTEMPTS)?,
+            number(TIMEOUT, DEFAULT_TIMEOUT_SECONDS)?,
+        ))
+    }
+
+    const fn transfers(attempts: u32, timeout_seconds: u32) -> RetryPolicy {
+        RetryPolicy {
             attempts,
             throttled_attempts: 4 * attempts,
             retries_internal_errors: true,
-            timeout: Some(Duration::from_secs(number(TIMEOUT, 30)?.into())),
-        })
+            timeout: Some(Duration::from_secs(timeout_seconds as u64)),
+        }
     }
 
     /// The same timeout with few attempts, for a check that a client waits for.

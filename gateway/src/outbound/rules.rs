@@ -144,6 +144,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::object::bucket_settings::BucketSettings;
+    use crate::object::requester::{Requester, WriteMethod};
 
     fn bucket(id: u64, name: &str, targets: &[&str]) -> Bucket {
         let rule = |target: &&str| Rule {
@@ -165,6 +166,27 @@ mod tests {
             lock: None,
             epoch: 1,
             settings: settings.encode(),
+        }
+    }
+
+    #[test]
+    fn rule_that_names_the_event_takes_precedence_over_an_old_put_rule() {
+        let rule = |event: &str, exact_put| Rule {
+            id: event.to_owned(),
+            events: vec![format!("s3:ObjectCreated:{event}")],
+            exact_put,
+            ..Rule::default()
+        };
+        let mut sources = by_target(&[bucket(7, "photos", &["a"])])
+            .remove("a")
+            .unwrap();
+        sources.get_mut(&BucketId(7)).unwrap().rules = vec![rule("Put", false), rule("Copy", true)];
+        for (method, expected) in [(WriteMethod::Copy, "Copy"), (WriteMethod::Post, "Put")] {
+            let change = KeyChange {
+                origin: Requester::encode("alice", None, method),
+                ..notification::tests::put("k", 5)
+            };
+            assert_eq!(rule_of(&sources, &change).unwrap().1.id, expected);
         }
     }
 

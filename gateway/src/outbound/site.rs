@@ -20,7 +20,7 @@ use super::address::{self, TargetUrl};
 use super::client::{self, Client, Connector};
 use super::proxy::Proxies;
 use super::retry::RetryPolicy;
-use super::store::{Ask, Keys, Store, StoreError};
+use super::store::{Ask, Credentials, Store, StoreError};
 use super::tenants::AllowedTenants;
 use super::trust::Trusted;
 use super::{MAX_TRIES, Outbound, too_fast};
@@ -165,13 +165,13 @@ impl Site {
             proxies: Proxies::of(&environment),
             ..Connector::trusting(trusted.unwrap_or_else(Trusted::system))
         };
-        let keys = Keys {
+        let keys = Credentials {
             access_key: self.access_key.clone(),
             secret_key,
             session_token: None,
         };
         let policy = RetryPolicy::for_transfers(&environment)?;
-        Ok(Store::new(
+        Ok(Store::with(
             Client::with(url, connector),
             Some(keys),
             self.region.clone(),
@@ -197,7 +197,7 @@ impl Outbound {
         &self.inner.kv
     }
 
-    async fn read_site(&self, name: &str) -> Result<(Site, Bytes), ChangeError> {
+    pub(crate) async fn read_site(&self, name: &str) -> Result<(Site, Bytes), ChangeError> {
         let row = self.inner.kv.shared_row(TABLE, name.as_bytes()).await?;
         let row = row.ok_or_else(|| not_found(name))?.value;
         let unreadable =
@@ -205,13 +205,17 @@ impl Outbound {
         Ok((Site::decode(&row).ok_or_else(unreadable)?, row))
     }
 
-    fn store_of(&self, name: &str, site: &Site) -> Result<Store, ChangeError> {
+    pub(crate) fn store_of(&self, name: &str, site: &Site) -> Result<Store, ChangeError> {
         let ring = self.inner.ring.read().clone();
         site.store(name, &ring).map_err(ChangeError::Invalid)
     }
 
     /// The store of a site for a bucket of `tenant`, with the row that it was made from.
-    pub async fn site(&self, name: &str, tenant: TenantId) -> Result<(Store, Bytes), ChangeError> {
+    pub async fn site_for(
+        &self,
+        name: &str,
+        tenant: TenantId,
+    ) -> Result<(Store, Bytes), ChangeError> {
         let (site, row) = self.read_site(name).await?;
         if !site.tenants.allows(tenant) {
             return Err(restricted(name));
@@ -335,7 +339,7 @@ impl Outbound {
     pub async fn test_site(&self, name: &str) -> Result<(), SiteError> {
         let (site, _) = self.read_site(name).await?;
         let store = self.store_of(name, &site)?.brief();
-        match store.ask(Ask::service(Method::GET)).await {
+        match store.call(Ask::service(Method::GET)).await {
             // The key is good. It need not be allowed to list all buckets.
             Err(refused) if refused.code() == "AccessDenied" => Ok(()),
             asked => Ok(asked.map(drop)?),

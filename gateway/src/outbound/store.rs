@@ -31,6 +31,8 @@ use super::retry::{Backoff, RetryPolicy, Transient};
 use super::stall::{Activity, ResponseBody};
 use super::xml::Element;
 use crate::auth::signature_v4::{EMPTY_SHA256, Signer, UNSIGNED_PAYLOAD};
+#[allow(deprecated, reason = "keeps a released path")]
+pub use crate::renamed::Keys;
 
 const MAX_REDIRECTS: u32 = 3;
 const MAX_ERROR_BYTES: usize = 16 << 20;
@@ -140,7 +142,7 @@ fn xml_of(body: &[u8]) -> Element {
     text.and_then(Element::parse).unwrap_or_default()
 }
 
-pub struct Keys {
+pub struct Credentials {
     pub access_key: String,
     pub secret_key: SecretString,
     pub session_token: Option<SecretString>,
@@ -168,7 +170,7 @@ struct Attempts {
 /// An S3 store. It is connected to when there is a request.
 pub struct Store {
     /// `None`: requests are not signed.
-    keys: Option<Keys>,
+    keys: Option<Credentials>,
     policy: RetryPolicy,
     routes: Mutex<Routes>,
     /// A store that has responded has the right address, so its restart is waited for.
@@ -177,7 +179,12 @@ pub struct Store {
 
 impl Store {
     /// `region` is used until the store names another one.
-    pub fn new(client: Client, keys: Option<Keys>, region: String, policy: RetryPolicy) -> Store {
+    pub fn with(
+        client: Client,
+        keys: Option<Credentials>,
+        region: String,
+        policy: RetryPolicy,
+    ) -> Store {
         let client = Arc::new(client);
         Store {
             keys,
@@ -205,7 +212,7 @@ impl Store {
     }
 
     /// Returns the whole response. Any status other than a success is an error. A response that breaks off is retried, too.
-    pub async fn ask(&self, mut ask: Ask) -> Result<Answer, StoreError> {
+    pub async fn call(&self, mut ask: Ask) -> Result<Answer, StoreError> {
         let mut attempts = self.attempts();
         // Some calls respond with 200 before they know their outcome. The content of an object may be anything.
         let may_be_error = ask.method != Method::GET || ask.bucket_and_key().1.is_empty();

@@ -5,9 +5,9 @@
 
 use std::net::IpAddr;
 
-use http::HeaderMap;
+use http::{HeaderMap, Request};
 
-use crate::auth::caller::Transport;
+use crate::auth::caller::{ClientAddress, Transport};
 use crate::config::Network;
 use crate::s3::log_line::Secured;
 
@@ -30,6 +30,21 @@ pub fn client(peer: IpAddr, headers: &HeaderMap, proxies: &[Network]) -> IpAddr 
                 return client;
             }
         }
+    }
+    client
+}
+
+/// Adds `ClientAddress` and `Transport` to a request's extensions, and returns the client's address.
+pub fn annotate<B>(
+    request: &mut Request<B>,
+    peer: IpAddr,
+    proxies: &[Network],
+    secured: Option<Secured>,
+) -> IpAddr {
+    let client = client(peer, request.headers(), proxies);
+    request.extensions_mut().insert(ClientAddress(client));
+    if let Some(transport) = transport(peer, request.headers(), proxies, secured) {
+        request.extensions_mut().insert(transport);
     }
     client
 }
@@ -93,6 +108,21 @@ mod tests {
                 expected,
                 "{header:?}"
             );
+        }
+    }
+
+    #[test]
+    fn tls_version_of_a_proxy_is_not_reported_as_the_clients() {
+        let proxies = ["10.0.0.0/8".parse().unwrap()];
+        let secured = Secured {
+            version: "TLSv1.3",
+            cipher: "TLS_AES_128_GCM_SHA256",
+        };
+        let mut headers = HeaderMap::new();
+        headers.insert("x-forwarded-proto", "https".parse().unwrap());
+        for (peer, expected) in [("10.0.0.1", None), ("192.0.2.1", Some("1.3"))] {
+            let found = transport(peer.parse().unwrap(), &headers, &proxies, Some(secured));
+            assert_eq!(found.unwrap().tls_version, expected, "{peer}");
         }
     }
 

@@ -11,6 +11,7 @@ use tower::ServiceExt;
 
 use super::body::ClientBody;
 use super::connection::Handler;
+use super::forwarded;
 use super::kv_port::KvPort;
 use crate::grpc;
 use crate::http::access::Peer;
@@ -94,7 +95,7 @@ impl Handler for HttpPort {
         }
     }
 
-    async fn answer(&self, request: Request<ClientBody>, peer: SocketAddr) -> Response<Body> {
+    async fn answer(&self, mut request: Request<ClientBody>, peer: SocketAddr) -> Response<Body> {
         if request.version() == Version::HTTP_2 {
             return self.call(request, peer).await;
         }
@@ -102,6 +103,7 @@ impl Handler for HttpPort {
             let route = |request| self.route(request, peer);
             return self.kv.answer(request, peer, self.secured, route).await;
         }
+        forwarded::annotate(&mut request, peer.ip(), &self.kv.proxies, self.secured);
         self.route(request.map(Body::new), peer).await
     }
 }

@@ -15,7 +15,6 @@ use super::connection::Handler;
 use super::forwarded;
 use super::http_port::HttpPort;
 use super::measure::{Measure, Measured};
-use crate::auth::caller::ClientAddress;
 use crate::config::Network;
 use crate::grpc;
 use crate::http::kv::told::Told;
@@ -60,12 +59,7 @@ impl KvPort {
     where
         F: Future<Output = Response<Body>>,
     {
-        let client = forwarded::client(peer.ip(), request.headers(), &self.proxies);
-        request.extensions_mut().insert(ClientAddress(client));
-        let transport = forwarded::transport(peer.ip(), request.headers(), &self.proxies, secured);
-        if let Some(transport) = transport {
-            request.extensions_mut().insert(transport);
-        }
+        forwarded::annotate(&mut request, peer.ip(), &self.proxies, secured);
         let (metrics, requests) = (self.metrics.clone(), self.requests.clone());
         let measure = Measure::begin(metrics, requests, &request);
         let recording = measure.recording();

@@ -27,7 +27,7 @@ use super::forwarded;
 use super::http_port::HttpPort;
 use super::kv_port::KvPort;
 use super::measure::{Measure, Measured};
-use crate::auth::caller::{Caller, ClientAddress};
+use crate::auth::caller::Caller;
 use crate::auth::policy::Dialect;
 use crate::auth::principal::Principal;
 use crate::config::{Config, MinioPolicyDialect, Network};
@@ -200,7 +200,11 @@ impl S3Port {
     ) -> Option<AdminPort> {
         let client = SocketAddr::new(client, peer.port());
         let http = self.http.clone()?;
-        let send = move |request| -> BoxFuture<'static, Response<Bytes>> {
+        let transport = forwarded::transport(peer.ip(), headers, &self.proxies, self.secured);
+        let send = move |mut request: Request<Bytes>| -> BoxFuture<'static, Response<Bytes>> {
+            if let Some(transport) = transport {
+                request.extensions_mut().insert(transport);
+            }
             let http = http.clone();
             Box::pin(async move { http.ask(request, client).await })
         };
@@ -291,13 +295,7 @@ impl Handler for S3Port {
             };
             return answer.map(|body| Held::new(Either::Right(body), None));
         }
-        let client = forwarded::client(peer.ip(), request.headers(), &self.proxies);
-        request.extensions_mut().insert(ClientAddress(client));
-        let transport =
-            forwarded::transport(peer.ip(), request.headers(), &self.proxies, self.secured);
-        if let Some(transport) = transport {
-            request.extensions_mut().insert(transport);
-        }
+        let client = forwarded::annotate(&mut request, peer.ip(), &self.proxies, self.secured);
         let (metrics, requests) = (self.metrics.clone(), self.requests.clone());
         let measure = Measure::begin(metrics, requests, &request);
         let recording = measure.recording();

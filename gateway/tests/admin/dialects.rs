@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::Key;
 use super::process::{Server, fails, ok, run, text};
@@ -21,12 +21,6 @@ fn dialect_of(dir: &Path, name: &str) -> String {
         .map(|line| serde_json::from_str::<Value>(line).unwrap());
     let line = lines.find(|line| line["name"] == name).unwrap();
     line["dialect"].as_str().unwrap().to_owned()
-}
-
-fn user(dir: &Path, name: &str, policy: &str) -> Key {
-    ok(dir, &["user", "create", name, "--policy", policy]);
-    let made = ok(dir, &["access-key", "create", "--user", name, "--json"]);
-    Key::of(&serde_json::from_str(&made).unwrap())
 }
 
 #[test]
@@ -51,7 +45,10 @@ fn policy_keeps_the_dialect_that_it_was_created_with() {
         OBJECTS_OF_APP
     );
 
-    let (alice, bob) = (user(dir, "alice", "of-minio"), user(dir, "bob", "of-aws"));
+    let (alice, bob) = (
+        Key::of_new_user(dir, "alice", "of-minio"),
+        Key::of_new_user(dir, "bob", "of-aws"),
+    );
     let get = |who: &Key, path| who.send(&server.s3, "s3", "GET", path, b"");
     assert_eq!([get(&alice, "/app").0, get(&alice, "/demo").0], [200, 403]);
     assert_eq!([get(&bob, "/app").0, get(&bob, "/").0], [403, 403]);
@@ -95,11 +92,29 @@ fn admin_actions_of_minio_cannot_be_granted_by_a_user_who_lacks_them() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let server = Server::start(dir, &[]);
-    let boss = user(dir, "boss", "tenant-admin");
+    let boss = Key::of_new_user(dir, "boss", "tenant-admin");
     for (action, status) in [("admin:CreateUser", 200), ("kms:*", 200), ("admin:*", 403)] {
         let policy = format!(r#"{{"Statement":[{{"Effect":"Allow","Action":["{action}"]}}]}}"#);
         let path = "/minio/admin/v3/add-canned-policy?name=new";
         let (got, said) = boss.send(&server.s3, "s3", "PUT", path, policy.as_bytes());
         assert_eq!(got, status, "{action}: {said}");
     }
+}
+
+#[test]
+fn key_policy_in_minios_dialect_does_not_widen_list_buckets() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start(dir, &[]);
+    let only_names =
+        r#"{"Statement":{"Effect":"Allow","Action":"s3:ListAllMyBuckets","Resource":"*"}}"#;
+    std::fs::write(dir.join("names.json"), only_names).unwrap();
+    ok(dir, &["policy", "put", "names", "names.json"]);
+    ok(dir, &["user", "create", "bob", "--policy", "names"]);
+    let new = json!({ "user": "bob", "policy": only_names, "policy_dialect": "minio" });
+    let (_, made) =
+        Key::of_root(dir).ask(&server, "POST", "/admin/v1/access-keys", &new.to_string());
+    let (status, buckets) = Key::of(&made).send(&server.s3, "s3", "GET", "/", b"");
+    assert_eq!(status, 200, "{buckets}");
+    assert!(!buckets.contains("<Name>demo<"), "{buckets}");
 }

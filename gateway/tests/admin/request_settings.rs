@@ -1,6 +1,6 @@
 //! Settings that change how S3 requests are authorized.
 
-use super::process::Server;
+use super::process::{Server, ok};
 use super::{Key, http};
 
 #[test]
@@ -49,4 +49,28 @@ fn secure_transport_follows_a_trusted_proxy_only() {
         };
         assert_eq!(["https", "http"].map(list), expected, "{proxy}");
     }
+}
+
+#[test]
+fn admin_api_sees_the_protocol_and_address_that_a_trusted_proxy_reports() {
+    let policy = r#"{"Statement":{"Effect":"Allow","Action":"minikv:ReadStatus","Resource":"*",
+        "Condition":{"Bool":{"aws:SecureTransport":"true"},"IpAddress":{"aws:SourceIp":"192.0.2.0/24"}}}}"#;
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start(dir, &["--trusted-proxies", "127.0.0.1"]);
+    std::fs::write(dir.join("office.json"), policy).unwrap();
+    ok(dir, &["policy", "put", "office", "office.json"]);
+    let alice = Key::of_new_user(dir, "alice", "office");
+    let status = |(scheme, client)| {
+        let signed = alice.sign(&server.http, "minikv", "GET", "/admin/v1/status", b"");
+        let mut headers = vec![("x-forwarded-proto", scheme), ("x-forwarded-for", client)];
+        headers.extend(signed.iter().map(|(name, value)| (&**name, &**value)));
+        http(&server.http, "GET", "/admin/v1/status", &headers, b"").0
+    };
+    let requests = [
+        ("https", "192.0.2.7"),
+        ("http", "192.0.2.7"),
+        ("https", "198.51.100.7"),
+    ];
+    assert_eq!(requests.map(status), [200, 403, 403]);
 }

@@ -245,3 +245,23 @@ async fn key_without_get_bucket_versioning_imports_all_versions() {
         assert!(warnings.contains(permission), "{warnings}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn object_written_here_with_the_same_content_does_not_receive_the_sources_lock() {
+    let (source, here) = (Store::start(&[]), Store::start(&[]));
+    source.put("box", &LOCK, "").await;
+    source
+        .put("box/a", &[("x-amz-meta-mtime", "1700000000")], "x")
+        .await;
+    source.put("box/a?legal-hold", &[], &hold("ON")).await;
+    here.put("box", &LOCK, "").await;
+    // Later than the source's object, even if the source rounds its dates.
+    tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
+    here.put("box/a", &[], "x").await;
+    let done = here.try_import(&source, &["--bucket", "box"]);
+    assert_eq!(done.status.code(), Some(5), "{}", text(&done.stderr));
+    assert_eq!(
+        header(&here, "box/a", "x-amz-object-lock-legal-hold").await,
+        ""
+    );
+}

@@ -32,6 +32,13 @@ impl Key {
         Key::of(&serde_json::from_str(&shown).unwrap())
     }
 
+    /// Creates a user with one policy and one key.
+    pub fn of_new_user(dir: &Path, name: &str, policy: &str) -> Key {
+        ok(dir, &["user", "create", name, "--policy", policy]);
+        let made = ok(dir, &["access-key", "create", "--user", name, "--json"]);
+        Key::of(&serde_json::from_str(&made).unwrap())
+    }
+
     /// Headers of a request to one of the ports, signed for `service`.
     pub fn sign(
         &self,

@@ -191,10 +191,15 @@ const OF_CONNECTION: [&str; 6] = [
 
 /// Allows alice everything, except `action` where the condition holds.
 fn deny(world: &World, action: &str, condition: Value) {
-    let text = json!({"Version": "2012-10-17", "Statement": [
+    let statements = json!([
         {"Effect": "Allow", "Action": "s3:*", "Resource": "*"},
         {"Effect": "Deny", "Action": action, "Resource": "*", "Condition": condition},
-    ]});
+    ]);
+    attach(world, &statements);
+}
+
+fn attach(world: &World, statements: &Value) {
+    let text = json!({"Version": "2012-10-17", "Statement": statements});
     let policy = Policy::parse(text.to_string().as_bytes(), Kind::User).unwrap();
     let member = Member {
         user: "alice".into(),
@@ -494,5 +499,39 @@ async fn creating_a_usable_bucket_of_the_own_tenant_again_succeeds() {
         .send()
         .await
         .refused(409, "BucketAlreadyExists");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeated_completion_succeeds_under_a_policy_that_requires_a_header() {
+    let world = World::with_bucket().await;
+    let other_class = json!({"StringNotEquals": {"s3:x-amz-storage-class": "STANDARD_IA"}});
+    deny(&world, "s3:PutObject", other_class);
+    let create = || world.post("/bucket/new?uploads").by(ALICE);
+    create().send().await.refused(403, "AccessDenied");
+    let created = create().with("x-amz-storage-class", "STANDARD_IA");
+    let upload = format!(
+        "/bucket/new?uploadId={}",
+        created.send().await.one("UploadId")
+    );
+    let part = || {
+        let part = world.put(&format!("{upload}&partNumber=1"));
+        part.body("x").by(ALICE)
+    };
+    assert_eq!(part().send().await.status, 200);
+    let parts = "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>9dd4e461268c8034f5c8564e155c67a6</ETag></Part></CompleteMultipartUpload>";
+    let complete = || world.post(&upload).body(parts).by(ALICE);
+    let etag = complete().send().await.one("ETag");
+    assert_eq!(complete().send().await.one("ETag"), etag);
+    part().send().await.refused(404, "NoSuchUpload");
+
+    let that_class = json!({"StringEquals": {"s3:x-amz-storage-class": "STANDARD_IA"}});
+    let allow = json!({"Effect": "Allow", "Action": "s3:PutObject", "Resource": "*", "Condition": that_class});
+    attach(&world, &allow);
+    assert_eq!(complete().send().await.one("ETag"), etag);
+    part().send().await.refused(404, "NoSuchUpload");
+
+    deny(&world, "s3:PutObject", json!({}));
+    complete().send().await.refused(403, "AccessDenied");
     world.stop().await;
 }

@@ -214,3 +214,18 @@ async fn the_bucket_of_bare_keys_can_be_copied_from() {
     assert_eq!(world.get("/bucket/copy").send().await.text(), "hi");
     world.stop().await;
 }
+
+/// With the mark, replication would skip the copy as a replica.
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_does_not_inherit_the_replica_tag() {
+    let world = World::with_bucket().await;
+    let source = world.put("/bucket/key").body("x");
+    let source = source.with("x-amz-tagging", "minikv-replica=mark&team=a");
+    assert_eq!(source.send().await.status, 200);
+    let copy = world.put("/bucket/copy");
+    let copy = copy.with("x-amz-copy-source", "bucket/key");
+    assert_eq!(copy.send().await.status, 200);
+    let tags = world.get("/bucket/copy?tagging").send().await.text();
+    assert!(tags.contains("team") && !tags.contains("replica"), "{tags}");
+    world.stop().await;
+}

@@ -286,6 +286,9 @@ fn texts(value: &Value) -> Result<Vec<(usize, &str)>, Refusal> {
 
 impl Condition {
     pub fn holds(&self, request: &Request<'_>, effect: Effect) -> bool {
+        if request.is_unknown(&self.key) {
+            return effect == Effect::Allow;
+        }
         let found = request.values(&self.key);
         if let Values::IsMissing(wanted) = &self.values {
             return wanted.contains(&found.is_none());

@@ -44,6 +44,12 @@ pub trait Facts {
     /// The values of a condition key (`keys::KEYS`), which comes in small letters, a tag's name included. None: the request has
     /// none.
     fn get(&self, key: &str) -> Option<Vec<Cow<'_, str>>>;
+
+    /// Whether the key's value is no longer known. A condition on it then holds in an Allow and fails in a Deny, so this is only for
+    /// requests that can neither read nor change an object.
+    fn is_unknown(&self, _key: &str) -> bool {
+        false
+    }
 }
 
 /// A request that has no facts.
@@ -84,6 +90,10 @@ impl<'a> Request<'a> {
             facts: question.facts,
             path,
         }
+    }
+
+    pub fn is_unknown(&self, key: &str) -> bool {
+        self.facts.is_unknown(key)
     }
 
     /// The values of a condition key. An empty list is as good as none.

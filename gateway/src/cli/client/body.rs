@@ -44,7 +44,7 @@ pub enum Content {
 }
 
 impl Content {
-    pub fn answer(body: ResponseBody, len: u64) -> Content {
+    pub fn response(body: ResponseBody, len: u64) -> Content {
         Content::Answer {
             body: Arc::new(Mutex::new(Some(body))),
             len,

@@ -57,13 +57,7 @@ impl Client {
     pub fn new(target: Target) -> Result<Client, Failure> {
         let keys = target.keys()?.clone();
         let endpoint = target.s3.clone();
-        Ok(Client::with(
-            Side::Ours,
-            target,
-            endpoint,
-            Some(keys),
-            Proxies::default(),
-        ))
+        Ok(Client::direct(target, endpoint, Some(keys)))
     }
 
     /// For the S3 port of another store, with the retry policy for transfers and the proxies of the environment. Fails without keys.
@@ -78,25 +72,17 @@ impl Client {
     pub fn admin(target: Target) -> Result<Client, Failure> {
         let endpoint = target.http()?.clone();
         let keys = target.keys()?.clone();
-        Ok(Client::with(
-            Side::Ours,
-            target,
-            endpoint,
-            Some(keys),
-            Proxies::default(),
-        ))
+        Ok(Client::direct(target, endpoint, Some(keys)))
     }
 
     /// For the health probes on the HTTP port, which need no signature.
     pub fn unsigned(target: Target) -> Result<Client, Failure> {
         let endpoint = target.http()?.clone();
-        Ok(Client::with(
-            Side::Ours,
-            target,
-            endpoint,
-            None,
-            Proxies::default(),
-        ))
+        Ok(Client::direct(target, endpoint, None))
+    }
+
+    fn direct(target: Target, endpoint: Endpoint, keys: Option<Keys>) -> Client {
+        Client::with(Side::Ours, target, endpoint, keys, Proxies::default())
     }
 
     fn with(
@@ -107,7 +93,7 @@ impl Client {
         proxies: Proxies,
     ) -> Client {
         let connections = connections(&endpoint, &target.trust, Duration::ZERO, proxies);
-        let signing = keys.as_ref().map(|keys| store::Keys {
+        let signing = keys.as_ref().map(|keys| store::Credentials {
             access_key: keys.access_key.clone(),
             secret_key: SecretString::from(keys.secret_key.expose()),
             session_token: keys
@@ -116,7 +102,7 @@ impl Client {
                 .map(|token| SecretString::from(token.expose())),
         });
         Client {
-            store: Store::new(
+            store: Store::with(
                 connections,
                 signing,
                 target.region,
@@ -155,7 +141,7 @@ impl Client {
 
     async fn ask(&self, request: Ask) -> Result<(HeaderMap, Bytes), Failure> {
         let was_retried = request.is_retried();
-        let answer = Box::pin(self.store.ask(request)).await;
+        let answer = Box::pin(self.store.call(request)).await;
         let answer = answer.map_err(|error| self.failure(&error, was_retried))?;
         Ok((answer.headers, answer.body))
     }

@@ -10,6 +10,7 @@
 //! ```
 //! Always true: without `--overwrite`, nothing changes about an object that an import did not write.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use http::HeaderMap;
@@ -17,6 +18,7 @@ use http::HeaderMap;
 use super::attributes::{Attributes, Retention, TagSet};
 use super::headers::{self, ENCRYPTION, MTIME, STORAGE_CLASS};
 use super::listing::Version;
+use crate::object::record::header_text;
 
 /// Pairs versions of the source with their copies. Both lists and the result begin with the newest version.
 ///
@@ -46,7 +48,7 @@ pub fn pairs<'a>(source: &'a [Version], here: &'a [Version]) -> Vec<(&'a Version
 pub struct Compared {
     /// Whether both have the same content, as far as ETag and date show.
     pub is_copy: bool,
-    /// It lacks the date that an import adds, so something else wrote it.
+    /// It lacks the `mtime` that an import adds or copies, so something else wrote it.
     pub is_foreign: bool,
     pub headers_differ: bool,
     /// Whether the source was written again after it was copied.
@@ -67,6 +69,11 @@ impl Compared {
         let copied_ms = headers::dated(ours).mtime_ms;
         let has_same_date = copied_ms == headers::dated(&wanted).mtime_ms;
         let is_dated_by_import = wanted.contains_key(MTIME) && !theirs.contains_key(MTIME);
+        let is_foreign = if is_dated_by_import {
+            copied_ms.is_none()
+        } else {
+            theirs.contains_key(MTIME) && wanted.get(MTIME) != stored.get(MTIME)
+        };
         let is_outdated = if is_dated_by_import {
             copied_ms.is_some_and(|copied_ms| modified_ms > copied_ms)
         } else {
@@ -96,7 +103,7 @@ impl Compared {
         }
         Compared {
             is_copy: version.etag == copy.etag || has_same_date,
-            is_foreign: is_dated_by_import && copied_ms.is_none(),
+            is_foreign,
             headers_differ: significant(&wanted) != significant(&stored),
             is_outdated,
             is_of_later_write: is_dated_by_import && copied_ms > Some(modified_ms),
@@ -104,12 +111,13 @@ impl Compared {
     }
 }
 
-fn significant(headers: &HeaderMap) -> BTreeMap<&str, &[u8]> {
+/// Values are compared as text, because earlier versions imported Latin-1 as UTF-8.
+fn significant(headers: &HeaderMap) -> BTreeMap<&str, Cow<'_, str>> {
     let all = headers
         .iter()
-        .map(|(name, value)| (name.as_str(), value.as_bytes().trim_ascii()));
-    let is_default = |name: &str, value: &[u8]| {
-        value.is_empty() || (name == STORAGE_CLASS && value == b"STANDARD")
+        .map(|(name, value)| (name.as_str(), header_text(value.as_bytes()).0));
+    let is_default = |name: &str, value: &str| {
+        value.is_empty() || (name == STORAGE_CLASS && value == "STANDARD")
     };
     all.filter(|(name, value)| !is_default(name, value))
         .collect()

@@ -11,15 +11,14 @@
 //!
 //! Elsewhere: tags, retention and legal hold (`attributes`).
 
-use http::header::{
-    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, EXPIRES,
-};
+use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::plan::Dated;
 use crate::object::dates;
 use crate::object::labels::Labels;
 use crate::object::metadata;
+use crate::object::record::{ContentHeaders, header_text};
 use crate::object::replica;
 
 pub const MTIME: &str = "x-amz-meta-mtime";
@@ -34,15 +33,6 @@ pub const TAG_COUNT: &str = "x-amz-tagging-count";
 const CHECKSUM: &str = "x-amz-checksum-";
 const CHECKSUM_TYPE: &str = "x-amz-checksum-type";
 
-const AS_THEY_ARE: [HeaderName; 6] = [
-    CONTENT_TYPE,
-    CACHE_CONTROL,
-    CONTENT_DISPOSITION,
-    CONTENT_ENCODING,
-    CONTENT_LANGUAGE,
-    EXPIRES,
-];
-
 pub fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).and_then(|value| value.to_str().ok())
 }
@@ -50,11 +40,7 @@ pub fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 /// Headers of the PUT, or of the start of an upload. `modified_ms` is the object's date at the source.
 pub fn to_store(source: &HeaderMap, modified_ms: u64) -> HeaderMap {
     let mut out = HeaderMap::new();
-    for name in AS_THEY_ARE {
-        if let Some(value) = source.get(&name) {
-            out.insert(name, utf8(value));
-        }
-    }
+    ContentHeaders::of_request(source).write_to(&mut out);
     // Some stores keep it, though it was the encoding of the upload alone.
     let chunked = |encoding: &&str| encoding.contains("aws-chunked");
     if let Some(encoding) = text(source, "content-encoding").filter(chunked) {
@@ -76,8 +62,7 @@ pub fn to_store(source: &HeaderMap, modified_ms: u64) -> HeaderMap {
         }
         // Two headers of one name are one value with a comma.
         let values = source.get_all(name).iter();
-        let values =
-            values.map(|value| String::from_utf8_lossy(utf8(value).as_bytes()).into_owned());
+        let values = values.map(|value| header_text(value.as_bytes()).0);
         let value = metadata::decode(&values.collect::<Vec<_>>().join(","));
         metadata_bytes += short.len() + value.len();
         if let Ok(value) = HeaderValue::try_from(metadata::encode(&value)) {
@@ -165,15 +150,6 @@ pub fn put(out: &mut HeaderMap, name: &'static str, value: &str) {
     }
 }
 
-/// Some stores send what their clients sent, in whatever encoding that was.
-fn utf8(value: &HeaderValue) -> HeaderValue {
-    if std::str::from_utf8(value.as_bytes()).is_ok() {
-        return value.clone();
-    }
-    let latin1: String = value.as_bytes().iter().copied().map(char::from).collect();
-    HeaderValue::from_bytes(latin1.as_bytes()).unwrap_or_else(|_| value.clone())
-}
-
 /// `1700000000.123`.
 fn mtime(ms: u64) -> String {
     match (ms / 1_000, ms % 1_000) {
@@ -226,6 +202,13 @@ mod tests {
         ];
         let sent = to_store(&headers(&[&same[..], &other].concat()), 7);
         assert_eq!(sent, headers(&same));
+    }
+
+    #[test]
+    fn latin1_header_keeps_its_bytes() {
+        let name = HeaderValue::from_bytes(b"attachment; filename=\"\xe4.txt\"").unwrap();
+        let source = HeaderMap::from_iter([(http::header::CONTENT_DISPOSITION, name.clone())]);
+        assert_eq!(to_store(&source, 7)["content-disposition"], name);
     }
 
     #[test]

@@ -273,7 +273,7 @@ impl Transfer<'_> {
                 let what = format!("the source does not send part {number} alone");
                 return Err(Failure::new(Exit::Failure, what));
             }
-            put = put.content(Content::answer(body, bytes), Some(self.progress.clone()));
+            put = put.content(Content::response(body, bytes), Some(self.progress.clone()));
         }
         Ok(etag_of(&self.here.send(put).await?.0))
     }

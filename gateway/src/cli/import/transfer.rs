@@ -213,7 +213,7 @@ impl Transfer<'_> {
         if let Some(md5) = md5 {
             put = put.header("content-md5", BASE64.encode(md5));
         }
-        let content = Content::answer(body, seen.bytes);
+        let content = Content::response(body, seen.bytes);
         let put = conditions(put, current)
             .copied(wanted)
             .content(content, Some(self.progress.clone()));

@@ -23,7 +23,7 @@ use zeroize::{Zeroize, Zeroizing};
 
 use crate::auth::authenticate::AuthError;
 use crate::auth::bearer::{self, Audience};
-use crate::auth::caller::Caller;
+use crate::auth::caller::{Caller, Transport};
 use crate::auth::permit::{Action, Target, permit};
 use crate::auth::principal::{Role, account_number};
 use crate::auth::{basic, canonical};
@@ -304,11 +304,8 @@ fn set_cookie(
     seconds: u64,
 ) -> Result<HeaderValue, Refused> {
     let name = cookie_name(&parts.headers);
-    let secure = if state.gate.speaks_tls() {
-        "; Secure"
-    } else {
-        ""
-    };
+    let is_secure = state.gate.speaks_tls() || Transport::of(&parts.extensions, false).0;
+    let secure = if is_secure { "; Secure" } else { "" };
     let text =
         format!("{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
     let mut cookie =

@@ -26,11 +26,11 @@ use crate::auth::authenticate::{
     AuthError, Expected, Head, Payload, Proof, authenticate, authenticate_whole,
 };
 use crate::auth::bearer::{self, Audience};
-use crate::auth::caller::{Caller, ClientAddress, RequestFacts, Signature, Transport};
+use crate::auth::caller::{Caller, RequestFacts, Signature, Transport};
 use crate::auth::principal::Principal;
 use crate::auth::{access_key, basic, canonical, claim};
 use crate::http::HttpState;
-use crate::http::access::{self, Peer};
+use crate::http::access;
 use crate::http::body::Upload;
 use crate::http::console::session;
 use crate::object::checksum::Claims;
@@ -83,15 +83,12 @@ pub async fn ask(
         payload: proven.payload,
         ..claims(&parts.headers)?
     };
-    let address = parts.extensions.get::<ClientAddress>();
-    let peer = parts.extensions.get::<Peer>();
-    let address = address.map(|client| client.0);
     let port_has_tls = state.gate.speaks_tls() && parts.extensions.get::<Here>().is_none();
     let (tls, tls_version) = Transport::of(&parts.extensions, port_has_tls);
     let facts = RequestFacts {
         headers: without_secrets(&parts.headers),
         query,
-        address: address.or_else(|| Some(peer?.0.ip().to_canonical())),
+        address: access::client_address(&parts.extensions),
         tls,
         tls_version,
         region: state.operations.region_name(),

@@ -1,7 +1,8 @@
 //! Authorizes the parts and the completion of a multipart upload.
 //!
 //! These requests do not repeat the headers that describe the object, such as its encryption or ACL. Always true: conditions on those
-//! headers are evaluated with the values that CreateMultipartUpload had.
+//! headers are evaluated with the values that CreateMultipartUpload had. Once the upload has ended those values are gone, so a caller
+//! who may upload with some values gets NoSuchUpload, or the result of the completion that it repeats, and can write nothing.
 
 use std::borrow::Cow;
 
@@ -22,13 +23,40 @@ pub(in crate::ops) async fn open_upload<'a>(
     key: &str,
     upload: &str,
 ) -> Result<Opened<'a>, OpError> {
-    let mut visit = find(ctx, caller, bucket).await?;
-    if visit.depends_on_upload()
-        && let Some(caller) = Box::pin(visit.caller_of_upload(key, upload)).await?
-    {
-        visit.caller = Cow::Owned(caller);
+    match open_completion(ctx, caller, bucket, key, upload).await? {
+        UploadAccess::Write(bucket) => Ok(bucket),
+        UploadAccess::Ended(_) => Err(OpError::NoSuchUpload {
+            upload: upload.to_owned(),
+        }),
     }
-    visit.open(Action::PutObject, Some(key))
+}
+
+pub(in crate::ops) enum UploadAccess<'a> {
+    /// The caller may write to the upload, if it exists.
+    Write(Opened<'a>),
+    /// The upload is not open. The caller may only learn how it ended.
+    Ended(Opened<'a>),
+}
+
+/// As `open_upload`, for CompleteMultipartUpload, which a client may repeat.
+pub(in crate::ops) async fn open_completion<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    bucket: &BucketRef,
+    key: &str,
+    upload: &str,
+) -> Result<UploadAccess<'a>, OpError> {
+    let mut visit = find(ctx, caller, bucket).await?;
+    if visit.depends_on_upload() {
+        visit.caller = Cow::Owned(Box::pin(visit.caller_of_upload(key, upload)).await?);
+    }
+    let has_ended = visit.caller.has_ended_upload();
+    let bucket = visit.open(Action::PutObject, Some(key))?;
+    Ok(if has_ended {
+        UploadAccess::Ended(bucket)
+    } else {
+        UploadAccess::Write(bucket)
+    })
 }
 
 impl Visit<'_> {
@@ -37,12 +65,11 @@ impl Visit<'_> {
         policies.any(|policy| policy.uses_key(is_of_upload))
     }
 
-    /// `None`: there is no such upload, which only an authorized caller learns.
-    async fn caller_of_upload(&self, key: &str, upload: &str) -> Result<Option<Caller>, OpError> {
+    async fn caller_of_upload(&self, key: &str, upload: &str) -> Result<Caller, OpError> {
         let key = ObjectKey::new(key)?;
         let record = match look_up_upload(&self.vault.store, self, &key, upload).await {
             Ok(found) => found.record,
-            Err(OpError::NoSuchUpload { .. }) => return Ok(None),
+            Err(OpError::NoSuchUpload { .. }) => return Ok(self.caller.with_ended_upload()),
             Err(error) => return Err(error),
         };
         let recorded = record.policy_headers.iter();
@@ -51,6 +78,6 @@ impl Visit<'_> {
             Some((name, Some(value.clone())))
         });
         let caller = self.caller.overriding(recorded);
-        Ok(Some(caller.tagging(record.tags.iter())))
+        Ok(caller.tagging(record.tags.iter()))
     }
 }

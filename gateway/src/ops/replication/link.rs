@@ -111,7 +111,7 @@ impl Link {
     }
 
     pub async fn ask(&self, ask: Ask) -> Result<Answer, StoreError> {
-        Box::pin(self.store.ask(ask)).await
+        Box::pin(self.store.call(ask)).await
     }
 
     /// Nobody else carries versions of this key meanwhile.

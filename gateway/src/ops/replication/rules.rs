@@ -121,7 +121,7 @@ pub async fn put_bucket_replication(
 fn site_error(error: ChangeError, Destination { site, bucket }: &Destination) -> OpError {
     match error {
         ChangeError::NotFound(_) => OpError::Request(format!(
-            "There is no site {site}. Whoever runs the server defines it: minikv site add {site} --endpoint URL --access-key KEY --secret-key-file FILE"
+            "There is no site {site}. An administrator can add it: minikv site add {site} --endpoint URL --access-key KEY --secret-key-file FILE"
         )),
         ChangeError::Kv(error) => OpError::kv(error, bucket, ""),
         error => OpError::Request(error.to_string()),
@@ -137,10 +137,10 @@ async fn ask_destination(
     own: &str,
 ) -> Result<Option<String>, OpError> {
     let Destination { site, bucket } = to;
-    let found = ctx.outbound().site(site, tenant).await;
+    let found = ctx.outbound().site_for(site, tenant).await;
     let store = found.map_err(|error| site_error(error, to))?.0.brief();
     let versioning = Ask::bucket(Method::GET, bucket).query("versioning", "");
-    let versioning = store.ask(versioning).await.map_err(|error| match error.code() {
+    let versioning = store.call(versioning).await.map_err(|error| match error.code() {
         "NoSuchBucket" => OpError::Request(format!(
             "Destination bucket must exist: the site {site} has no bucket {bucket}"
         )),
@@ -170,7 +170,7 @@ async fn ask_destination(
 /// What the answer says beside its document. Other stores, and keys that may not ask, tell nothing: replicas are never carried on anyway.
 async fn replication_there(store: &Store, bucket: &str) -> HeaderMap {
     let ask = Ask::bucket(Method::GET, bucket).query("replication", "");
-    match store.ask(ask).await {
+    match store.call(ask).await {
         Ok(answer) => answer.headers,
         Err(StoreError::Refused { headers, .. }) => *headers,
         Err(StoreError::Unreached(_)) => HeaderMap::new(),

@@ -206,7 +206,7 @@ async fn start(
     let kv = ctx.outbound().kv();
     let (store, site) = ctx
         .outbound()
-        .site(&wanted.to.site, wanted.bucket.tenant)
+        .site_for(&wanted.to.site, wanted.bucket.tenant)
         .await?;
     if site != *row {
         let why = "the site has just been defined anew".to_owned();

@@ -65,7 +65,7 @@ async fn line(ctx: &OpContext, name: &str, wanted: &Wanted) -> Result<LinkLine, 
     // One that cannot be used has no lane that could say so.
     let error = match ctx
         .outbound()
-        .site(&wanted.to.site, wanted.bucket.tenant)
+        .site_for(&wanted.to.site, wanted.bucket.tenant)
         .await
     {
         Ok(_) => progress.told.error.filter(|_| waiting > 0),
