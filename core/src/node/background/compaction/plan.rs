@@ -155,6 +155,13 @@ mod tests {
         segments.iter().map(SegmentUsage::garbage).sum()
     }
 
+    /// With a pass over all segments for each victim, this would take 10^11 steps.
+    #[test]
+    fn victims_are_chosen_among_the_segments_of_a_100_tb_node() {
+        let segments = after_deletes(400_000, 256 * MIB, MIB, 7);
+        assert_eq!(victims(&segments, 0, Goal::Balanced).len(), segments.len());
+    }
+
     #[test]
     fn a_full_disk_reclaims_scattered_deletes_and_an_empty_one_does_not() {
         for length in [16 * MIB, 256 * MIB] {
