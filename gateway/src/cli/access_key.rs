@@ -27,18 +27,18 @@ pub struct AccessKeyArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Create an access key. Its secret is shown once.
+    /// Create an access key. The secret key is shown only once.
     #[command(
-        after_help = "Examples:\n  minikv access-key create --user alice\n  minikv access-key create --user ci --expires 30d\n  minikv access-key create --user alice --policy only-photos.json    it may do what both she and the file allow"
+        after_help = "Examples:\n  minikv access-key create --user alice\n  minikv access-key create --user ci --expires 30d\n  minikv access-key create --user alice --policy only-photos.json    limited to what both alice's policies and the file allow"
     )]
     Create {
-        /// By default the user whose key signs the command
+        /// User who owns the key; defaults to the user who runs the command
         #[arg(long, value_name = "NAME")]
         user: Option<String>,
-        /// How long it is good: 90m, 12h, 30d; by default until it is deleted
+        /// Lifetime of the key, such as 90m, 12h or 30d; by default the key does not expire
         #[arg(long, value_name = "TIME", value_parser = seconds)]
         expires: Option<u64>,
-        /// A policy that narrows what the key may do
+        /// Policy file that further restricts the key's permissions
         #[arg(long, value_name = "FILE")]
         policy: Option<PathBuf>,
         #[command(flatten)]
@@ -49,32 +49,32 @@ enum What {
         after_help = "Examples:\n  minikv access-key ls\n  minikv access-key ls --user alice"
     )]
     Ls {
-        /// Only those of this user
+        /// List only the keys of this user
         #[arg(long, value_name = "NAME")]
         user: Option<String>,
         #[command(flatten)]
         place: Place,
     },
-    /// Give a key another secret. The old one is refused at once.
+    /// Replace the secret of an access key. The old secret stops working immediately.
     #[command(
-        after_help = "Examples:\n  minikv access-key rotate UNUQ3ZDAHJ2LQK6XZV5T\n\nTo change a secret without a gap, create a second key, use it everywhere, and delete the first one."
+        after_help = "Examples:\n  minikv access-key rotate UNUQ3ZDAHJ2LQK6XZV5T\n\nTo rotate without downtime, create a second key, switch all clients to it, and then delete the first key."
     )]
     Rotate(Named),
-    /// Refuse a key, from the next request on
+    /// Disable an access key, effective immediately
     #[command(after_help = "Examples:\n  minikv access-key disable UNUQ3ZDAHJ2LQK6XZV5T")]
     Disable(Named),
-    /// Accept a disabled key again
+    /// Enable a disabled access key
     #[command(after_help = "Examples:\n  minikv access-key enable UNUQ3ZDAHJ2LQK6XZV5T")]
     Enable(Named),
-    /// Delete a key
+    /// Delete an access key
     #[command(after_help = "Examples:\n  minikv access-key delete UNUQ3ZDAHJ2LQK6XZV5T")]
     Delete(Named),
-    /// Print a token for the HTTP port (9001), for programs that cannot sign requests
+    /// Print a bearer token for the HTTP port (9001), for programs that cannot sign requests
     #[command(
-        after_help = "Examples:\n  minikv access-key token --ttl 12h\n  curl -H \"Authorization: Bearer $(minikv access-key token)\" http://127.0.0.1:9001/admin/v1/status\n\nIt may do what the access key may that signs it, and needs no server to be made. To revoke it, disable or rotate that key."
+        after_help = "Examples:\n  minikv access-key token --ttl 12h\n  curl -H \"Authorization: Bearer $(minikv access-key token)\" http://127.0.0.1:9001/admin/v1/status\n\nThe token is generated without contacting the server and has the permissions of the access key that signs it. To revoke the token, disable or rotate that key."
     )]
     Token {
-        /// How long it is good: 90m, 12h, 30d
+        /// Lifetime of the token, such as 90m, 12h or 30d
         #[arg(long, value_name = "TIME", value_parser = seconds, default_value = "1h")]
         ttl: u64,
         #[command(flatten)]
@@ -84,7 +84,7 @@ enum What {
 
 #[derive(Args, Debug)]
 struct Named {
-    /// The access key, as `minikv access-key ls` shows it
+    /// Access key ID, as shown by `minikv access-key ls`
     access_key_id: String,
     #[command(flatten)]
     target: Box<TargetArgs>,

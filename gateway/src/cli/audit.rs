@@ -32,15 +32,15 @@ pub struct AuditArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Show the newest records
+    /// Show the most recent audit records
     #[command(
         after_help = "Examples:\n  minikv audit tail\n  minikv audit tail -n 100 --outcome refused\n  minikv audit tail --follow --json | jq .eventName"
     )]
     Tail {
-        /// How many
+        /// Number of records to show
         #[arg(short = 'n', long, default_value_t = 20)]
         lines: usize,
-        /// Go on with new ones as they come
+        /// Keep printing new records as they arrive
         #[arg(short, long)]
         follow: bool,
         #[command(flatten)]
@@ -48,15 +48,15 @@ enum What {
         #[command(flatten)]
         target: TargetArgs,
     },
-    /// Find records, oldest first
+    /// Search the audit trail, oldest record first
     #[command(
-        after_help = "Examples:\n  minikv audit search --bucket photos --since 1h\n  minikv audit search --bucket photos --key a.jpg --action 'Delete*'        who deleted this?\n  minikv audit search --user alice --outcome refused --since 2026-12-24\n  minikv audit search --since 7d --json > week.jsonl\n\nA word may end with *, which stands for anything."
+        after_help = "Examples:\n  minikv audit search --bucket photos --since 1h\n  minikv audit search --bucket photos --key a.jpg --action 'Delete*'        find out who deleted an object\n  minikv audit search --user alice --outcome refused --since 2026-12-24\n  minikv audit search --since 7d --json > week.jsonl\n\nEnd a filter value with * to match by prefix."
     )]
     Search {
-        /// From then on: 30m, 24h, 7d, or a time such as 2026-12-24 or 2026-12-24T10:00:00Z
+        /// Start of the time range: a duration such as 30m, 24h or 7d, or a time such as 2026-12-24 or 2026-12-24T10:00:00Z
         #[arg(long, value_name = "WHEN", default_value = "24h", value_parser = time)]
         since: u64,
-        /// Up to then, in the same forms
+        /// End of the time range, in the same formats as --since
         #[arg(long, value_name = "WHEN", value_parser = time)]
         until: Option<u64>,
         #[command(flatten)]
@@ -64,7 +64,7 @@ enum What {
         #[command(flatten)]
         target: TargetArgs,
     },
-    /// Check that no record is missing or was changed
+    /// Check that no audit record is missing or has been modified
     #[command(after_help = "Examples:\n  minikv audit verify")]
     Verify {
         #[command(flatten)]
@@ -74,25 +74,25 @@ enum What {
 
 #[derive(Args, Debug)]
 struct Which {
-    /// Of this bucket
+    /// Filter by bucket
     #[arg(long)]
     bucket: Option<String>,
-    /// Of this object, or with * at the end of all that begin so
+    /// Filter by object key; a trailing * matches a prefix
     #[arg(long)]
     key: Option<String>,
-    /// By this user: name, canonical id or access key
+    /// Filter by user name, canonical ID or access key
     #[arg(long)]
     user: Option<String>,
-    /// Admin calls that affected this user, access key, policy, tenant, site, target or node
+    /// Show admin calls that affected this user, access key, policy, tenant, site, target or node
     #[arg(long, value_name = "NAME")]
     affected: Option<String>,
-    /// Such as DeleteObject or 'Put*'
+    /// Filter by action, such as DeleteObject or 'Put*'
     #[arg(long)]
     action: Option<String>,
-    /// ok, refused, or an error code such as AccessDenied
+    /// Filter by outcome: ok, refused, or an error code such as AccessDenied
     #[arg(long)]
     outcome: Option<String>,
-    /// With this id, which its answer had
+    /// Filter by the request ID returned in the response
     #[arg(long, value_name = "REQUEST-ID")]
     request: Option<String>,
 }

@@ -23,7 +23,7 @@ pub struct BucketArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// List buckets: with the root key those of all owners, otherwise one's own
+    /// List your buckets, or all buckets if you use the root key
     #[command(after_help = "Examples:\n  minikv bucket ls")]
     Ls {
         #[command(flatten)]
@@ -32,19 +32,19 @@ enum What {
     /// Create a bucket
     #[command(after_help = "Examples:\n  minikv bucket create photos")]
     Create {
-        /// 3 to 63 lower-case letters, digits, dots and hyphens
+        /// Bucket name: 3 to 63 lowercase letters, digits, dots and hyphens
         name: String,
         #[command(flatten)]
         target: Box<TargetArgs>,
     },
-    /// Show or set how new objects of a bucket are compressed
+    /// Show or set the compression of new objects in a bucket
     #[command(
-        after_help = "Clients see no difference: sizes, ETags and ranges are those of the uncompressed bytes. Existing objects stay as they are.\n\nExamples:\n  minikv bucket compression logs zstd\n  minikv bucket compression logs"
+        after_help = "Compression is transparent to clients: sizes, ETags and ranges refer to the uncompressed data. Existing objects are not changed.\n\nExamples:\n  minikv bucket compression logs zstd\n  minikv bucket compression logs"
     )]
     Compression {
-        /// The bucket
+        /// Bucket name
         name: String,
-        /// zstd (small), lz4 (fast) or off; without it, the command shows the setting
+        /// zstd (smaller), lz4 (faster) or off; omit to show the current setting
         #[arg(value_name = "WORD", value_parser = compression_word)]
         set: Option<String>,
         #[command(flatten)]
@@ -53,7 +53,7 @@ enum What {
     /// Delete an empty bucket
     #[command(after_help = "Examples:\n  minikv bucket delete photos")]
     Delete {
-        /// The bucket
+        /// Bucket name
         name: String,
         #[command(flatten)]
         target: Box<TargetArgs>,

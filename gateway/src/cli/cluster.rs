@@ -24,9 +24,9 @@ pub struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Print a join token, valid for 24 hours, and the commands for new nodes; or one for gateways, valid until it is revoked
+    /// Print a join token and the commands that use it. Node tokens are valid for 24 hours, gateway tokens until revoked.
     #[command(
-        after_help = "Examples:\n  minikv cluster token\n  minikv cluster token --role gateway\n  minikv cluster token --list          those for gateways\n  minikv cluster token --revoke 2      gateways that joined with it stop\n  minikv server --join $(minikv cluster token --json | jq -r '.token + \"@\" + .address')"
+        after_help = "Examples:\n  minikv cluster token\n  minikv cluster token --role gateway\n  minikv cluster token --list          list the gateway tokens\n  minikv cluster token --revoke 2      revoke token 2 and stop the gateways that joined with it\n  minikv server --join $(minikv cluster token --json | jq -r '.token + \"@\" + .address')"
     )]
     Token(TokenArgs),
     /// Show which nodes are up, their disk usage, and the leader and members of each group
@@ -37,41 +37,41 @@ enum What {
         #[command(flatten)]
         target: TargetArgs,
     },
-    /// Move all data of a node to others; it serves meanwhile
+    /// Move all data from a node to other nodes while it continues to serve requests
     #[command(
-        after_help = "Examples:\n  minikv cluster drain 3\n  minikv cluster status        until it holds no group"
+        after_help = "Examples:\n  minikv cluster drain 3\n  minikv cluster status        repeat until the node holds no groups"
     )]
     Drain(NodeArgs),
     /// Cancel a drain
     #[command(after_help = "Examples:\n  minikv cluster undrain 3")]
     Undrain(NodeArgs),
-    /// Remove a node for ever: one that was drained, or with --force one that is lost
+    /// Permanently remove a drained node, or a lost node with --force
     #[command(
-        after_help = "Examples:\n  minikv cluster remove 3\n  minikv cluster remove 3 --force        its disk is lost for good\n\nTo put a new machine in the place of a lost one: minikv server --join TOKEN@HOST:9002 --replace 3"
+        after_help = "Examples:\n  minikv cluster remove 3\n  minikv cluster remove 3 --force        remove a node whose disk is permanently lost\n\nTo replace a lost node with a new machine: minikv server --join TOKEN@HOST:9002 --replace 3"
     )]
     Remove {
         #[command(flatten)]
         node: NodeArgs,
-        /// Also if groups have copies there. What only this node held is lost.
+        /// Remove the node even if it still holds replicas. Data stored only on this node is lost.
         #[arg(long)]
         force: bool,
     },
-    /// Keep 3 or 5 copies of everything, once there are as many nodes
+    /// Set the number of replicas to 3 or 5, effective once the cluster has that many nodes
     #[command(
-        after_help = "Examples:\n  minikv cluster replicas 5        any two nodes may fail\n  minikv cluster status            until every group has five nodes"
+        after_help = "Examples:\n  minikv cluster replicas 5        tolerate the loss of any two nodes\n  minikv cluster status            repeat until every group has five nodes"
     )]
     Replicas {
-        /// 3 or 5. It cannot be lowered when there are more copies already.
+        /// Number of replicas: 3 or 5. It cannot be lower than the number of replicas that already exist.
         copies: u32,
         #[command(flatten)]
         target: TargetArgs,
     },
-    /// After a majority was lost for good: go on with the nodes that are left
+    /// Recover a cluster from its surviving nodes after a majority is permanently lost
     #[command(after_help = recover::HELP)]
     Recover(recover::RecoverArgs),
-    /// After all nodes run a newer minikv: let them write what the older one cannot read
+    /// Finalize an upgrade: allow the nodes to write formats that the older minikv cannot read
     #[command(
-        after_help = "Examples:\n  minikv cluster upgrade\n\nA cluster does this automatically a day after its last node was upgraded; a single node does not. Until then you can roll back to the older minikv."
+        after_help = "Examples:\n  minikv cluster upgrade\n\nRun this command after all nodes have been upgraded. A cluster finalizes automatically one day after its last node is upgraded; a single node does not. Until the upgrade is finalized, you can roll back to the older minikv."
     )]
     Upgrade {
         #[command(flatten)]
@@ -81,7 +81,7 @@ enum What {
 
 #[derive(Args, Debug)]
 struct NodeArgs {
-    /// Id of the node, as `minikv cluster status` shows it
+    /// Node ID, as shown by `minikv cluster status`
     node: String,
     #[command(flatten)]
     target: TargetArgs,

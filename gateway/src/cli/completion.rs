@@ -9,11 +9,12 @@ use super::output::Output;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  source <(minikv completion bash)                                   for this shell
-  minikv completion bash | sudo tee /etc/bash_completion.d/minikv    for all
+  source <(minikv completion bash)                                   enable in the current shell
+  minikv completion bash | sudo tee /etc/bash_completion.d/minikv    install for all users
   minikv completion zsh > ~/.zfunc/_minikv
   minikv completion fish > ~/.config/fish/completions/minikv.fish")]
 pub struct CompletionArgs {
+    /// Shell to generate the script for
     shell: Shell,
 }
 

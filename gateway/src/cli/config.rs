@@ -16,10 +16,10 @@ pub struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Print a config file with all settings explained
+    /// Print an example config file that documents every setting
     #[command(after_help = "Examples:\n  minikv config example > minikv.toml")]
     Example,
-    /// Print the value of each setting, and where it came from
+    /// Print the value and source of each setting
     #[command(after_help = "Examples:\n  minikv config show --config minikv.toml")]
     Show(Box<ServerArgs>),
 }

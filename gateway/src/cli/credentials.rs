@@ -17,7 +17,7 @@ pub struct CredentialsArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Print access key and secret key
+    /// Print the root access key and secret key
     #[command(
         after_help = "Examples:\n  minikv credentials show\n  minikv credentials show --data-dir /var/lib/minikv --json"
     )]

@@ -34,10 +34,10 @@ const PORTS_APART: u16 = 10;
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  minikv dev-cluster 3 --dir ./cluster\n  eval \"$(minikv env --data-dir ./cluster/node-0)\" && aws s3 ls\n  kill -9 $(cat ./cluster/node-1/pid)       any node of three may die\n\nCtrl-C stops all nodes. Started again on the same directory, the cluster goes on."
+    after_help = "Examples:\n  minikv dev-cluster 3 --dir ./cluster\n  eval \"$(minikv env --data-dir ./cluster/node-0)\" && aws s3 ls\n  kill -9 $(cat ./cluster/node-1/pid)       the cluster tolerates the loss of any one node\n\nCtrl-C stops all nodes. Run the command again with the same directory to restart the cluster."
 )]
 pub struct DevClusterArgs {
-    /// How many nodes
+    /// Number of nodes
     #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
     /// Directory for the data of all nodes
@@ -46,7 +46,7 @@ pub struct DevClusterArgs {
     /// S3 port of the first node
     #[arg(long, value_name = "PORT", default_value_t = 9000, value_parser = clap::value_parser!(u16).range(1024..=65_000))]
     base_port: u16,
-    /// Start a node again when its process ends
+    /// Restart a node when its process exits
     #[arg(long)]
     restart: bool,
 }

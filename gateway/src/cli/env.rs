@@ -20,7 +20,7 @@ pub struct EnvArgs {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Shell {
-    /// For sh and zsh too
+    /// Also works for sh and zsh
     Bash,
     Fish,
     Pwsh,

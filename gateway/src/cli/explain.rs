@@ -20,16 +20,16 @@ use crate::tenancy::audit::search::Search;
 #[command(after_help = "\
 Examples:
   minikv explain 6C1F0D9E3B7A4825
-  minikv explain 6C1F0D9E3B7A4825 --since 7d       look further back in the audit trail
+  minikv explain 6C1F0D9E3B7A4825 --since 7d       search further back in the audit trail
   minikv explain 6C1F0D9E3B7A4825 --json | jq .steps
 
-Each answer of the S3 port has the id in its header x-amz-request-id, and each error in <RequestId>. In a cluster, ask the node that
-answered: --http-endpoint http://NODE:9001.")]
+The request ID is in the x-amz-request-id header of every S3 response, and in the `<RequestId>` element of every error. In a cluster, \
+query the node that handled the request: --http-endpoint http://NODE:9001.")]
 pub struct ExplainArgs {
-    /// The id of the request
+    /// Request ID
     #[arg(value_name = "REQUEST-ID")]
     request: String,
-    /// How far to look back in the audit trail, if the server does not remember the request
+    /// How far back to search the audit trail if the server no longer has the request in memory
     #[arg(long, value_name = "WHEN", default_value = "1h", value_parser = time)]
     since: u64,
     #[command(flatten)]

@@ -26,15 +26,15 @@ use crate::config::Environment;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv get hello                         to standard output
-  minikv get photos/2026/a.jpg a.jpg       to a file, which is replaced only by a complete download
-  minikv get kv/log - --range 0-99         the first 100 bytes")]
+  minikv get hello                         write to standard output
+  minikv get photos/2026/a.jpg a.jpg       replace the file only if the download completes
+  minikv get kv/log - --range 0-99         get the first 100 bytes")]
 pub struct GetArgs {
     /// BUCKET/KEY, or a bare KEY in your default bucket (usually kv)
     object: String,
-    /// File to write; standard output if it is `-` or left out
+    /// Output file; use `-` or omit it for standard output
     file: Option<PathBuf>,
-    /// Only these bytes: FIRST-LAST, FIRST- or -COUNT
+    /// Byte range to get: FIRST-LAST, FIRST- or -COUNT
     #[arg(long, value_name = "RANGE", allow_hyphen_values = true)]
     range: Option<String>,
     #[command(flatten)]

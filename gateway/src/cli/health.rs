@@ -16,7 +16,7 @@ use crate::config::Environment;
     after_help = "Examples:\n  minikv health && echo ready\n  minikv health --http-endpoint http://10.0.0.5:9001"
 )]
 pub struct HealthArgs {
-    /// Give up after this time
+    /// Maximum time to wait for a response
     #[arg(long, value_name = "SECONDS", default_value_t = 5)]
     timeout: u64,
     #[command(flatten)]

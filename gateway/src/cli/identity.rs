@@ -17,7 +17,7 @@ use super::target::TargetArgs;
 /// The server, and a tenant on it.
 #[derive(Args, Debug)]
 pub struct Place {
-    /// Another tenant than one's own
+    /// Tenant to operate on; defaults to your own
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
     #[command(flatten)]

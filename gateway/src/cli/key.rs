@@ -18,7 +18,7 @@ pub struct KeyArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// List names and versions of the keys, never the keys themselves
+    /// List key names and versions, without the key material
     #[command(
         after_help = "Examples:\n  minikv key list\n  minikv key list --data-dir /var/lib/minikv --json"
     )]
@@ -26,22 +26,22 @@ enum What {
         #[command(flatten)]
         place: Place,
     },
-    /// Add a key for SSE-KMS; the first key of a new ring is also that of SSE-S3
+    /// Add a key for SSE-KMS; the first key in a new key ring is also used for SSE-S3
     #[command(
         after_help = "Examples:\n  minikv key add payroll\n  minikv key add main --keyring /etc/minikv/keyring.toml"
     )]
     Add {
-        /// Key id that clients send: letters, digits, `-`, `_`, `.`
+        /// Key ID that clients send: letters, digits, `-`, `_` or `.`
         name: String,
         #[command(flatten)]
         place: Place,
     },
-    /// Add a version of a key for new objects; the older versions stay for the objects that they encrypt
+    /// Add a key version for new objects; older versions are kept to decrypt existing objects
     #[command(
-        after_help = "Examples:\n  minikv key rotate\n  minikv key rotate payroll\n\nA running server uses the change within two seconds. To encrypt an existing object with the new version, copy it\nonto itself: aws s3 cp s3://b/k s3://b/k --sse AES256 (its bytes do not move)."
+        after_help = "Examples:\n  minikv key rotate\n  minikv key rotate payroll\n\nA running server picks up the change within two seconds. To switch an existing object to the new version, copy it onto itself: aws s3 cp s3://b/k s3://b/k --sse AES256 (the object data is not rewritten)."
     )]
     Rotate {
-        /// Name of the key; by default that of SSE-S3
+        /// Key name; defaults to the SSE-S3 key
         name: Option<String>,
         #[command(flatten)]
         place: Place,
@@ -53,7 +53,7 @@ struct Place {
     /// The server's data directory [env: MINIKV_DATA_DIR]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// File of the key ring, if it is not in the data directory [env: MINIKV_KEYRING]
+    /// Key ring file, if it is not in the data directory [env: MINIKV_KEYRING]
     #[arg(long, value_name = "FILE")]
     keyring: Option<PathBuf>,
 }

@@ -14,14 +14,14 @@ use crate::outbound::xml::{Element, url_decoded};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv ls                      your default bucket (`minikv bucket ls` lists the buckets)
-  minikv ls photos/              the first level of bucket photos
-  minikv ls photos/2026/         the next level under a prefix
-  minikv ls -r photos/ --json    every object, one JSON object per line")]
+  minikv ls                      list your default bucket (`minikv bucket ls` lists buckets)
+  minikv ls photos/              list the top level of bucket photos
+  minikv ls photos/2026/         list the next level under a prefix
+  minikv ls -r photos/ --json    list every object, one JSON object per line")]
 pub struct LsArgs {
     /// BUCKET/ or BUCKET/PREFIX; without a slash, a prefix in your default bucket (usually kv)
     path: Option<String>,
-    /// List all levels, not only the next one
+    /// List all levels instead of only the next one
     #[arg(short, long)]
     recursive: bool,
     #[command(flatten)]

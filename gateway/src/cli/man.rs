@@ -10,7 +10,7 @@ use super::output::Output;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  minikv man ~/.local/share/man/man1 && man minikv-put")]
 pub struct ManArgs {
-    /// Where to write them; it is made if there is none
+    /// Output directory; created if necessary
     #[arg(value_name = "DIR")]
     directory: PathBuf,
 }

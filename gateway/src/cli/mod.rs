@@ -69,16 +69,16 @@ use output::Output;
 
 const EXAMPLES: &str = "\
 Examples:
-  minikv                                    start a server on ./minikv-data, for this machine only
-  eval \"$(minikv env)\" && aws s3 ls         use it with the AWS command line
-  minikv put hello.txt ./hello.txt          put a file into bucket kv
-  minikv get photos/2026/a.jpg a.jpg        get an object of bucket photos
-  minikv client-config rclone               settings for another S3 client
+  minikv                                    start a server on ./minikv-data, on localhost only
+  eval \"$(minikv env)\" && aws s3 ls         use the server with the AWS CLI
+  minikv put hello.txt ./hello.txt          store a file in bucket kv
+  minikv get photos/2026/a.jpg a.jpg        download an object from bucket photos
+  minikv client-config rclone               print the configuration for another S3 client
 
-Exit codes: 0 done, 1 failure, 2 wrong command line, 3 not found, 4 access denied, 5 condition not met,
-6 server unavailable, 78 wrong settings";
+Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 not found, 4 access denied, 5 condition not met,
+6 server unavailable, 78 invalid configuration";
 
-/// An S3-compatible object store that is durable on every 200.
+/// An S3-compatible object store that makes every write durable before acknowledging it.
 #[derive(Debug, Parser)]
 #[command(name = "minikv", version, after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 pub struct Cli {
@@ -86,14 +86,14 @@ pub struct Cli {
     command: Option<Command>,
     #[command(flatten)]
     server: server::ServerArgs,
-    /// Print answers and errors as JSON
+    /// Print results and errors as JSON
     #[arg(long, global = true)]
     json: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Start a server (what `minikv` alone does)
+    /// Start a server (the default command)
     Server(server::ServerCommand),
     /// Store a file or standard input under BUCKET/KEY or KEY
     Put(put::PutArgs),
@@ -101,81 +101,81 @@ enum Command {
     Get(get::GetArgs),
     /// Delete an object
     Delete(delete::DeleteArgs),
-    /// List the objects of a bucket
+    /// List the objects in a bucket
     Ls(ls::LsArgs),
     /// List keys in order, with revisions and values
     Range(range::RangeArgs),
-    /// Show the keys of a bucket, and then every change
+    /// List the keys in a bucket, then stream every change
     Watch(watch::WatchArgs),
-    /// Write several keys if all checks hold, and otherwise none
+    /// Write several keys atomically if all checks pass
     Txn(txn::TxnArgs),
-    /// Write many keys in one call, each for itself
+    /// Write many keys independently in one request
     Batch(txn::BatchArgs),
     /// List, create, delete and configure buckets
     Bucket(bucket::BucketArgs),
-    /// Limit how much a tenant or a bucket may store
+    /// Manage storage quotas for tenants and buckets
     Quota(quota::QuotaArgs),
-    /// Show how much tenants and buckets store
+    /// Show storage usage by tenant and bucket
     Usage(usage::UsageArgs),
-    /// List, create and delete tenants: users, keys and buckets that belong together
+    /// List, create and delete tenants (groups of users, keys and buckets)
     Tenant(tenant::TenantArgs),
     /// List, create, disable and delete users
     User(user::UserArgs),
-    /// List, create, rotate, disable and delete the access keys of users
+    /// List, create, rotate, disable and delete access keys
     AccessKey(access_key::AccessKeyArgs),
-    /// Write policies, and give them to users
+    /// Manage policies and attach them to users
     Policy(policy::PolicyArgs),
-    /// Show who changed what, and who was refused
+    /// Read the audit trail of changes and denied requests
     Audit(audit::AuditArgs),
-    /// Say what became of a request: who asked, why it was refused, what took how long
+    /// Explain a request: who sent it, why it was rejected, and how long each step took
     Explain(explain::ExplainArgs),
-    /// Define where events of buckets are sent to
+    /// Manage webhook targets for bucket notifications
     Target(notify_target::NotifyTargetArgs),
-    /// Define other stores, to which buckets may be replicated
+    /// Manage remote sites for bucket replication
     Site(site::SiteArgs),
-    /// Show how far the replication of buckets is, and copy what is missing
+    /// Show bucket replication status and resync missing objects
     Replication(replication::ReplicationArgs),
     /// Copy buckets from another S3 store, such as MinIO
     Import(Box<import::ImportArgs>),
-    /// Write the objects of a bucket as plain files
+    /// Export the objects in a bucket as plain files
     Export(Box<export::ExportArgs>),
-    /// Back up a running store or cluster, to a directory or another S3 store
+    /// Back up a running store or cluster to a directory or another S3 store
     Backup(Box<backup::BackupArgs>),
-    /// Make a data directory of a backup
+    /// Restore a backup into a new data directory
     Restore(Box<backup::restore::RestoreArgs>),
-    /// Show the state of the server
+    /// Show the server's status
     Status(status::StatusArgs),
-    /// Look for damaged and missing data
+    /// Check for corrupt or missing data
     Verify(upkeep::VerifyArgs),
-    /// Repair what has another copy, and say what to do about the rest
+    /// Repair corrupt or missing data from other copies, and report what remains
     Repair(upkeep::RepairArgs),
-    /// Give back the room of data that is not needed any more
+    /// Reclaim disk space from data that is no longer needed
     Compact(upkeep::CompactArgs),
-    /// Spread data and work evenly over the nodes of a cluster
+    /// Distribute data and load evenly across the nodes of a cluster
     Rebalance(rebalance::RebalanceArgs),
-    /// Let nodes join, show them, drain and remove them
+    /// Add, list, drain and remove cluster nodes
     Cluster(cluster::ClusterArgs),
-    /// Run a cluster on this machine, for tests and to try it out
+    /// Run a local cluster for testing and evaluation
     DevCluster(dev_cluster::DevClusterArgs),
     /// Check whether the server is ready (for container health checks)
     Health(health::HealthArgs),
-    /// Look for what is wrong with this machine, the server, and the way to it
+    /// Diagnose problems with this machine, the server and the connection to it
     Doctor(doctor::DoctorArgs),
     /// Print the environment variables that AWS clients read
     Env(env::EnvArgs),
-    /// Print the settings of a client: aws, boto3, rclone, restic, terraform, …
+    /// Print the configuration for a client: aws, boto3, rclone, restic, terraform, …
     ClientConfig(client_config::ClientConfigArgs),
-    /// Show the root credentials of a data directory
+    /// Show the root credentials stored in a data directory
     Credentials(credentials::CredentialsArgs),
-    /// Show what a damaged group has lost, and give it up so that the group serves again
+    /// Show what a damaged Raft group has lost, and accept the loss to bring it back online
     Recover(recover::RecoverArgs),
-    /// List, add and rotate the master keys of server-side encryption
+    /// List, add and rotate the master keys for server-side encryption
     Key(key::KeyArgs),
     /// Show the server's settings
     Config(config::ConfigArgs),
-    /// Print what a shell needs to complete commands and flags
+    /// Print a shell completion script
     Completion(completion::CompletionArgs),
-    /// Write the man pages into a directory
+    /// Write the man pages to a directory
     Man(man::ManArgs),
 }
 

@@ -25,26 +25,26 @@ pub struct NotifyTargetArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Define a webhook that rules of buckets may name, or replace one
+    /// Add or replace a webhook target for bucket notification rules
     #[command(
-        after_help = "Examples:\n  minikv target add hooks --url http://127.0.0.1:8080/events\n  minikv target add hooks --url https://hooks.example/minikv --token-file token.txt\n  mc event add ALIAS/BUCKET arn:minikv:sqs::hooks:webhook --event put,delete\n\nWhat waits for a target that is replaced goes to its new URL. Link-local, multicast and metadata addresses are refused."
+        after_help = "Examples:\n  minikv target add hooks --url http://127.0.0.1:8080/events\n  minikv target add hooks --url https://hooks.example/minikv --token-file token.txt\n  mc event add ALIAS/BUCKET arn:minikv:sqs::hooks:webhook --event put,delete\n\nWhen you replace a target, its queued events are delivered to the new URL. Link-local, multicast and metadata addresses are rejected."
     )]
     Add {
-        /// 1 to 64 letters, digits, `-`, `_` or `.`
+        /// Target name: 1 to 64 letters, digits, `-`, `_` or `.`
         name: String,
-        /// Where events are posted to: http://HOST:PORT/PATH, or https
+        /// URL to post events to: http://HOST:PORT/PATH, or the https equivalent
         #[arg(long, value_name = "URL")]
         url: String,
-        /// A file with a token, which is sent as `Authorization: Bearer TOKEN`
+        /// File containing a token to send as `Authorization: Bearer TOKEN`
         #[arg(long, value_name = "FILE")]
         token_file: Option<PathBuf>,
-        /// Allow only buckets of this tenant to use it; may be given more than once. Without it, every tenant may
+        /// Restrict the target to this tenant's buckets; can be repeated. By default, all tenants can use it
         #[arg(long = "tenant", value_name = "NAME")]
         tenants: Vec<String>,
         #[command(flatten)]
         target: Box<TargetArgs>,
     },
-    /// List targets, and whether events wait for them
+    /// List targets and show whether they have queued events
     #[command(after_help = "Examples:\n  minikv target ls\n  minikv target ls --json")]
     Ls {
         #[command(flatten)]
@@ -53,17 +53,17 @@ enum What {
     /// Send a test event to a target
     #[command(after_help = "Examples:\n  minikv target test hooks")]
     Test {
-        /// The target
+        /// Target name
         name: String,
         #[command(flatten)]
         target: Box<TargetArgs>,
     },
-    /// Delete a target that no rule names
+    /// Delete a target that no rule refers to
     #[command(after_help = "Examples:\n  minikv target delete hooks")]
     Delete {
-        /// The target
+        /// Target name
         name: String,
-        /// Even if rules name it. They send nothing until there is a target of this name again.
+        /// Delete the target even if rules refer to it. Those rules send no events until a target with this name is added again.
         #[arg(long)]
         force: bool,
         #[command(flatten)]

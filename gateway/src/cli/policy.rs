@@ -29,16 +29,16 @@ pub struct PolicyArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Create or replace a policy, in AWS's JSON
+    /// Create or replace a policy in the AWS JSON format
     #[command(
-        after_help = "Examples:\n  minikv policy put only-photos only-photos.json\n  minikv policy get readonly | minikv policy put mine -        begin with a built-in one\n\nWith the root key and without --tenant, the policy is for all tenants."
+        after_help = "Examples:\n  minikv policy put only-photos only-photos.json\n  minikv policy get readonly | minikv policy put mine -        start from a built-in policy\n\nA policy created with the root key and without --tenant is available to all tenants."
     )]
     Put {
-        /// 1 to 128 letters, digits or any of `-_.@+`
+        /// Policy name: 1 to 128 letters, digits or any of `-_.@+`
         name: String,
-        /// The policy; `-` is standard input
+        /// Policy file; use `-` for standard input
         file: PathBuf,
-        /// Evaluate a new policy as AWS does (the default) or as MinIO does. An existing policy keeps its dialect
+        /// Whether a new policy follows AWS (the default) or MinIO evaluation rules. An existing policy keeps its dialect
         #[arg(long, value_name = "DIALECT", value_parser = ["aws", "minio"])]
         dialect: Option<String>,
         #[command(flatten)]
@@ -47,19 +47,19 @@ enum What {
     /// Print a policy
     #[command(after_help = "Examples:\n  minikv policy get readonly")]
     Get(Named),
-    /// List policies, those that are built in first
+    /// List policies, starting with the built-in ones
     #[command(after_help = "Examples:\n  minikv policy ls")]
     Ls {
         #[command(flatten)]
         place: Place,
     },
-    /// Give a policy to a user
+    /// Attach a policy to a user
     #[command(after_help = "Examples:\n  minikv policy attach readonly --user alice")]
     Attach(OfUser),
-    /// Take a policy away from a user
+    /// Detach a policy from a user
     #[command(after_help = "Examples:\n  minikv policy detach readonly --user alice")]
     Detach(OfUser),
-    /// Say whether somebody may do something, and why
+    /// Show whether a request would be allowed, and why
     #[command(after_help = "\
 Examples:
   minikv policy explain --user alice s3:GetObject photos/a.jpg
@@ -67,16 +67,16 @@ Examples:
   minikv policy explain --anyone GET photos/a.jpg --source-ip 203.0.113.7
   minikv policy explain --key UNUQ3ZDAHJ2LQK6XZV5T s3:ListBucket photos/2026/
 
-The answer is that of a request at this moment, from this machine unless --source-ip names another one. Nothing is read or changed.")]
+The request is evaluated as if it were sent now from this machine, or from the --source-ip address. No data is read or changed.")]
     Explain(Explain),
-    /// Delete a policy that no user has
+    /// Delete a policy that is not attached to any user
     #[command(after_help = "Examples:\n  minikv policy delete only-photos")]
     Delete(Named),
 }
 
 #[derive(Args, Debug)]
 struct Named {
-    /// The policy
+    /// Policy name
     name: String,
     #[command(flatten)]
     place: Place,
@@ -84,9 +84,9 @@ struct Named {
 
 #[derive(Args, Debug)]
 struct OfUser {
-    /// The policy
+    /// Policy name
     name: String,
-    /// The user
+    /// User name
     #[arg(long, value_name = "NAME")]
     user: String,
     #[command(flatten)]
@@ -95,20 +95,20 @@ struct OfUser {
 
 #[derive(Args, Debug)]
 struct Explain {
-    /// Such as s3:GetObject, or GET, PUT and DELETE
+    /// Action to evaluate, such as s3:GetObject, GET, PUT or DELETE
     action: String,
-    /// BUCKET or BUCKET/KEY; for listings BUCKET/PREFIX
+    /// BUCKET or BUCKET/KEY, or BUCKET/PREFIX for listings
     resource: Option<String>,
-    /// This user; by default the one whose key signs the command
+    /// Evaluate as this user; defaults to the user who runs the command
     #[arg(long, value_name = "NAME", conflicts_with_all = ["key", "anyone"])]
     user: Option<String>,
-    /// The holder of this access key, with what the key may do
+    /// Evaluate with the permissions of this access key
     #[arg(long, value_name = "ACCESS-KEY", conflicts_with = "anyone")]
     key: Option<String>,
-    /// Somebody without a key
+    /// Evaluate as an anonymous user
     #[arg(long)]
     anyone: bool,
-    /// Where the request would come from
+    /// Source IP address of the request
     #[arg(long, value_name = "ADDRESS")]
     source_ip: Option<IpAddr>,
     #[command(flatten)]

@@ -44,13 +44,13 @@ const CONTENT_TYPE: &str = "application/octet-stream";
 #[command(after_help = "\
 Examples:
   minikv put photos/2026/a.jpg ./a.jpg
-  echo hi | minikv put hello                 into your default bucket (usually kv), which is created if necessary
-  minikv put --no-overwrite kv/lock - <me    exit code 5 when the key exists
-  minikv put --ttl 30s sessions/ann ./ann    deleted after 30 seconds, unless it is written again")]
+  echo hi | minikv put hello                 store in your default bucket (usually kv), creating it if necessary
+  minikv put --no-overwrite kv/lock - <me    exit with code 5 if the key exists
+  minikv put --ttl 30s sessions/ann ./ann    expire after 30 seconds unless written again")]
 pub struct PutArgs {
     /// BUCKET/KEY, or a bare KEY in your default bucket (usually kv)
     object: String,
-    /// File to store; standard input if it is `-` or left out
+    /// File to store; use `-` or omit it for standard input
     file: Option<PathBuf>,
     /// Media type of the object
     #[arg(long, value_name = "TYPE", default_value = CONTENT_TYPE)]

@@ -27,22 +27,22 @@ Examples:
   minikv quota set acme --bytes 10TiB --objects 1000000
   minikv quota set --bucket photos --bytes 1MiB
 
-Not one byte more is accepted, from the moment at which the command is done: clients get QuotaExceeded (403). What is there stays, even if
-it is more. A bucket counts for its tenant, too, so a write must fit both quotas. All versions count, and uploads while they run; delete
-markers count as objects. Without --objects, a quota allows one object for each KiB, and at least 1000.")]
+The quota is a hard limit and applies once the command returns: writes that would exceed it fail with QuotaExceeded (403). Existing data \
+is kept even if it is over the quota. A bucket's usage also counts toward its tenant, so a write must fit both quotas. All versions and \
+uploads in progress count, and delete markers count as objects. Without --objects, the limit is one object per KiB, and at least 1000.")]
     Set {
         #[command(flatten)]
         whose: Whose,
-        /// Bytes, such as 500GB or 10TiB
+        /// Maximum total size, such as 500GB or 10TiB
         #[arg(long, value_name = "SIZE", value_parser = parse_size, required_unless_present = "objects")]
         bytes: Option<u64>,
-        /// Number of objects
+        /// Maximum number of objects
         #[arg(long, value_name = "NUMBER")]
         objects: Option<u64>,
         #[command(flatten)]
         target: Box<TargetArgs>,
     },
-    /// List the quotas, and what is used of them
+    /// List quotas and their current usage
     #[command(after_help = "Examples:\n  minikv quota ls")]
     Ls {
         #[command(flatten)]
@@ -73,9 +73,9 @@ markers count as objects. Without --objects, a quota allows one object for each 
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 struct Whose {
-    /// The tenant; `default` owns what no other tenant does
+    /// Tenant name; `default` owns everything that belongs to no other tenant
     tenant: Option<String>,
-    /// The bucket
+    /// Bucket name
     #[arg(long)]
     bucket: Option<String>,
 }

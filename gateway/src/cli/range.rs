@@ -16,25 +16,25 @@ const PAGE: u32 = 1_000;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv range                             every key of your default bucket
-  minikv range kv/jobs/ --values           with the values of up to 1 MiB
-  minikv range kv/jobs/ --limit 1          the first one
+  minikv range                             list every key in your default bucket
+  minikv range kv/jobs/ --values           include values of up to 1 MiB
+  minikv range kv/jobs/ --limit 1          list only the first key
   minikv range photos/ --start 2026/ --end 2027/ --json
 
-The revision is what If-Match takes in the key-value API (docs/kv.md).")]
+Use the revision with If-Match in the key-value API (docs/kv.md).")]
 pub struct RangeArgs {
     /// BUCKET/ or BUCKET/PREFIX; without a slash, a prefix in your default bucket (usually kv)
     prefix: Option<String>,
-    /// Begin with this key, or with the first one after it
+    /// Start of the key range (inclusive)
     #[arg(long, value_name = "KEY")]
     start: Option<String>,
-    /// End before this key
+    /// End of the key range (exclusive)
     #[arg(long, value_name = "KEY")]
     end: Option<String>,
-    /// End after so many keys
+    /// Maximum number of keys to list
     #[arg(long, value_name = "NUMBER")]
     limit: Option<u64>,
-    /// Show the values, too
+    /// Include the values
     #[arg(long)]
     values: bool,
     #[command(flatten)]

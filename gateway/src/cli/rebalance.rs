@@ -21,13 +21,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv rebalance                shows what would move, and asks
-  minikv rebalance --yes          does not ask
+  minikv rebalance                show the planned moves and ask for confirmation
+  minikv rebalance --yes          skip the confirmation
 
-Use it after nodes were away: the others lead their groups since then, and do their work. Clients wait for some milliseconds while
-another node takes over. When it is interrupted, groups that are on their way go on; `minikv cluster status` shows them.")]
+Run this command after nodes have been offline, because other nodes will have taken over as leaders of their groups. Clients wait a few \
+milliseconds during each handover. If you interrupt the command, moves in progress continue; `minikv cluster status` shows them.")]
 pub struct RebalanceArgs {
-    /// Do it without asking
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

@@ -16,21 +16,21 @@ use crate::serve::holder;
 
 const EXAMPLES: &str = "\
 Examples:
-  minikv recover                              show what each group has lost; changes nothing
-  minikv recover --accept-loss                discard that, so that the server can start again
-  minikv recover --group 3 --accept-loss      the same for group 3 only
+  minikv recover                              show each group's loss without changing anything
+  minikv recover --accept-loss                accept the loss so that the server can start again
+  minikv recover --group 3 --accept-loss      accept the loss for group 3 only
 
-Stop the server first. The server, or `minikv status`, says when this command is needed and why.
-The loss consists of whole requests that were acknowledged; everything else stays as it was.
-Copy the data directory before you accept.";
+Stop the server first. The server or `minikv status` reports when this command is needed and why.
+The loss consists of complete, acknowledged requests; all other data is unchanged.
+Copy the data directory before you accept the loss.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct RecoverArgs {
-    /// Number of the group in `minikv status` [default: all groups]
+    /// Group number, as shown by `minikv status` [default: all groups]
     #[arg(long, value_name = "N")]
     group: Option<u16>,
-    /// Give up the lost requests for ever
+    /// Permanently discard the lost requests
     #[arg(long)]
     accept_loss: bool,
     /// The server's data directory [env: MINIKV_DATA_DIR]

@@ -19,22 +19,22 @@ use crate::serve::cluster::address::parse_node;
 
 pub const HELP: &str = "\
 Examples:
-  minikv cluster recover --lost 2,3               shows what would be lost, and asks
-  minikv cluster recover --lost 2,3 --dry-run     only shows it
-  minikv cluster recover --lost 2,3 --yes         for scripts: the lost nodes are switched off, and stay off
+  minikv cluster recover --lost 2,3               show what would be lost and ask for confirmation
+  minikv cluster recover --lost 2,3 --dry-run     only show what would be lost
+  minikv cluster recover --lost 2,3 --yes         for scripts: confirm that the lost nodes are off and will stay off
 
-Run it on a node that is left, while its server runs. It refuses as long as a lost node answers, or a majority is left. To replace a
-lost node afterwards: minikv server --join TOKEN@HOST:9002 --replace 2";
+Run this command on a surviving node while its server is running. It fails if a lost node still responds or if a majority of the nodes \
+remains. To replace a lost node afterward: minikv server --join TOKEN@HOST:9002 --replace 2";
 
 #[derive(Args, Debug)]
 pub struct RecoverArgs {
-    /// Ids of all nodes that are lost for good, with commas
+    /// Comma-separated IDs of all permanently lost nodes
     #[arg(long, value_name = "NODE,...", required = true, value_delimiter = ',')]
     lost: Vec<String>,
-    /// Show what would be lost, and change nothing
+    /// Show what would be lost without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask: the lost nodes are switched off, and stay off
+    /// Confirm, without a prompt, that the lost nodes are powered off and will stay off
     #[arg(long, conflicts_with = "dry_run")]
     yes: bool,
     #[command(flatten)]

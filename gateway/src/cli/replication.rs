@@ -22,7 +22,7 @@ pub struct ReplicationArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Show what is replicated where, what waits since when, and what failed why
+    /// Show replication destinations, the backlog and its age, and failures with their causes
     #[command(
         after_help = "Examples:\n  minikv replication status\n  minikv replication status --json | jq .failures"
     )]
@@ -30,12 +30,12 @@ enum What {
         #[command(flatten)]
         target: Box<TargetArgs>,
     },
-    /// Copy what the other side of a bucket lacks: existing objects, and what it refused before
+    /// Copy objects that are missing at a bucket's destination: existing objects and those that it rejected earlier
     #[command(
-        after_help = "Examples:\n  minikv replication resync photos\n  minikv replication status             how far it is\n\nIt goes on by itself after a restart. What is there already is not sent again."
+        after_help = "Examples:\n  minikv replication resync photos\n  minikv replication status             show the progress\n\nA resync resumes automatically after a restart. Objects that the destination already has are not sent again."
     )]
     Resync {
-        /// A bucket with replication rules
+        /// Name of a bucket that has replication rules
         bucket: String,
         #[command(flatten)]
         target: Box<TargetArgs>,

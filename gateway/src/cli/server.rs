@@ -14,15 +14,15 @@ use crate::serve::{self, banner::Ready};
 
 const EXAMPLES: &str = "\
 Examples:
-  minikv                                            on ./minikv-data, for this machine only
+  minikv                                            serve ./minikv-data on localhost only
   minikv server --data-dir /srv/minikv --s3-addr :9000
-  minikv server /srv/minikv --address :9000 --console-address :9001       as MinIO is started
+  minikv server /srv/minikv --address :9000 --console-address :9001       MinIO-style arguments
   minikv server --config minikv.toml
   minikv server --tls auto
   MINIKV_ROOT_SECRET_KEY_FILE=/run/secrets/root MINIKV_ROOT_ACCESS_KEY=root minikv server
 
-A flag beats its variable, a variable beats the config file. Every variable may also be given as NAME_FILE.
-`minikv config example` explains all settings.";
+Flags override environment variables, which override the config file. To read a variable from a file, set NAME_FILE.
+`minikv config example` documents every setting.";
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(after_help = EXAMPLES)]
@@ -32,13 +32,13 @@ pub struct ServerArgs {
     config: Option<PathBuf>,
     #[command(flatten)]
     settings: SettingFlags,
-    /// Directory with public.crt and private.key, as MinIO has it; without them the ports speak plain http
+    /// MinIO-style directory containing public.crt and private.key; without these files, the ports use plain HTTP
     #[arg(short = 'S', long, value_name = "DIR", conflicts_with_all = ["tls-cert", "tls-key"])]
     certs_dir: Option<PathBuf>,
-    /// Print and log nothing but warnings and errors
+    /// Print and log only warnings and errors
     #[arg(long)]
     quiet: bool,
-    /// MinIO's flag to keep secrets out of the log, where minikv never writes any
+    /// Accepted for MinIO compatibility; minikv never logs secrets
     #[arg(long, hide = true)]
     anonymous: bool,
 }
@@ -46,7 +46,7 @@ pub struct ServerArgs {
 /// `minikv server`, which can be started like `minio server`, too.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ServerCommand {
-    /// Directory for all data, like --data-dir
+    /// Data directory; same as --data-dir
     #[arg(value_name = "DIR", conflicts_with = "data-dir", value_parser = NonEmptyStringValueParser::new())]
     directories: Vec<String>,
     #[command(flatten)]

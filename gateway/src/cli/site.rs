@@ -24,54 +24,54 @@ pub struct SiteArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Define an S3 store to which buckets may be replicated, or replace one
+    /// Add or replace a site: an S3 store that buckets can be replicated to
     #[command(
-        after_help = "Examples:\n  minikv site add away --endpoint https://s3.away.example --access-key AK --secret-key-file secret.txt\n  minikv site add aws --endpoint https://s3.eu-central-1.amazonaws.com --region eu-central-1 --access-key AK --secret-key-file secret.txt\n\nRules of buckets name a bucket there as arn:minikv:replication::away:BUCKET. The access key decides what may be written there; give it the\nbuckets that it needs, and no others. Link-local, multicast and metadata addresses are refused."
+        after_help = "Examples:\n  minikv site add away --endpoint https://s3.away.example --access-key AK --secret-key-file secret.txt\n  minikv site add aws --endpoint https://s3.eu-central-1.amazonaws.com --region eu-central-1 --access-key AK --secret-key-file secret.txt\n\nReplication rules refer to a bucket at the site as arn:minikv:replication::away:BUCKET. The access key determines what can be written to the site, so grant it access only to the buckets it needs. Link-local, multicast and metadata addresses are rejected."
     )]
     Add {
-        /// 1 to 64 letters, digits, `-`, `_` or `.`
+        /// Site name: 1 to 64 letters, digits, `-`, `_` or `.`
         name: String,
-        /// Address of its S3 port: http://HOST:PORT, or https
+        /// S3 endpoint of the site: http://HOST:PORT, or the https equivalent
         #[arg(long, value_name = "URL")]
         endpoint: String,
-        /// Access key at the site
+        /// Access key for the site
         #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
         access_key: String,
-        /// A file with its secret key
+        /// File containing the secret key for the site
         #[arg(long, value_name = "FILE")]
         secret_key_file: PathBuf,
-        /// Region of the site; by default us-east-1
+        /// Region of the site; defaults to us-east-1
         #[arg(long, value_name = "REGION")]
         region: Option<String>,
         /// Trust only the CAs in this PEM file, or the site's own self-signed certificate
         #[arg(long, value_name = "FILE")]
         ca_cert: Option<PathBuf>,
-        /// Allow only buckets of this tenant to use it; may be given more than once. Without it, every tenant may
+        /// Restrict the site to this tenant's buckets; can be repeated. By default, all tenants can use it
         #[arg(long = "tenant", value_name = "NAME")]
         tenants: Vec<String>,
         #[command(flatten)]
         own: Own,
     },
-    /// List sites, and the buckets that are replicated there
+    /// List sites and the buckets that are replicated to them
     #[command(after_help = "Examples:\n  minikv site ls\n  minikv site ls --json")]
     Ls {
         #[command(flatten)]
         target: Box<TargetArgs>,
     },
-    /// Ask a site whether it takes the access key
+    /// Check that a site accepts the access key
     #[command(after_help = "Examples:\n  minikv site test away")]
     Test {
-        /// The site
+        /// Site name
         name: String,
         #[command(flatten)]
         target: Box<TargetArgs>,
     },
-    /// Delete a site to which nothing is replicated
+    /// Delete a site that no bucket is replicated to
     #[command(after_help = "Examples:\n  minikv site delete away")]
     Delete {
-        /// The site
+        /// Site name
         name: String,
-        /// Even if rules name it. Their buckets are not replicated until there is a site of this name again.
+        /// Delete the site even if rules refer to it. Their buckets are not replicated until a site with this name is added again.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -85,7 +85,7 @@ struct Own {
     /// Address of this server's HTTP port, such as http://127.0.0.1:9001 [env: MINIKV_HTTP_ENDPOINT]
     #[arg(long, value_name = "URL")]
     http_endpoint: Option<String>,
-    /// Take address and keys of this server from its data directory [env: MINIKV_DATA_DIR]
+    /// Read this server's address and credentials from its data directory [env: MINIKV_DATA_DIR]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }

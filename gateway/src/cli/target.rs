@@ -48,10 +48,10 @@ pub struct TargetArgs {
         allow_hyphen_values = true
     )]
     pub secret_key: Option<String>,
-    /// Trust this CA (a PEM file) for https, and no other [env: AWS_CA_BUNDLE]
+    /// Trust only this CA (a PEM file) for HTTPS [env: AWS_CA_BUNDLE]
     #[arg(long, value_name = "FILE")]
     pub ca_cert: Option<PathBuf>,
-    /// Take address and keys from this server's data directory [env: MINIKV_DATA_DIR]
+    /// Read the server's address and credentials from this data directory [env: MINIKV_DATA_DIR]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 }

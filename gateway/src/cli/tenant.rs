@@ -26,9 +26,9 @@ enum What {
         after_help = "Examples:\n  minikv tenant create acme\n  minikv tenant create beta --own-names\n  minikv user create alice --tenant acme --policy tenant-admin"
     )]
     Create {
-        /// 1 to 128 letters, digits or any of `-_.@+`
+        /// Tenant name: 1 to 128 letters, digits or any of `-_.@+`
         name: String,
-        /// Its bucket names are its own: other tenants may have the same, and only its users can reach its buckets
+        /// Give the tenant its own bucket namespace: other tenants can use the same names, and only its users can access its buckets
         #[arg(long)]
         own_names: bool,
         #[command(flatten)]
@@ -40,10 +40,10 @@ enum What {
         #[command(flatten)]
         target: Box<TargetArgs>,
     },
-    /// Delete a tenant without buckets, users and policies
+    /// Delete a tenant that has no buckets, users or policies
     #[command(after_help = "Examples:\n  minikv tenant delete acme")]
     Delete {
-        /// The tenant
+        /// Tenant name
         name: String,
         #[command(flatten)]
         target: Box<TargetArgs>,

@@ -16,16 +16,16 @@ use crate::object::dates;
 
 #[derive(Args, Debug)]
 pub struct TokenArgs {
-    /// What joins with it: node, or gateway
+    /// Role of the server that joins with the token: node or gateway
     #[arg(long, value_name = "ROLE", default_value_t)]
     role: Role,
-    /// Print only TOKEN@HOST:PORT, as --join takes it
+    /// Print only TOKEN@HOST:PORT, the value for --join
     #[arg(long, conflicts_with_all = ["list", "revoke"])]
     join_only: bool,
-    /// List the tokens for gateways
+    /// List the gateway tokens
     #[arg(long, conflicts_with_all = ["role", "revoke"])]
     list: bool,
-    /// Revoke a token for gateways. Those that joined with it stop
+    /// Revoke a gateway token. Gateways that joined with it stop
     #[arg(long, value_name = "NUMBER", conflicts_with = "role")]
     revoke: Option<u32>,
     #[command(flatten)]

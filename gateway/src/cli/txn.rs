@@ -28,10 +28,10 @@ Examples:
    \"do\": [{\"put\": \"kv/v2\", \"value\": \"...\"}, {\"put\": \"kv/head\", \"value\": \"v2\"}, {\"delete\": \"kv/draft\"}]}
   END
 
-Revisions are those of `minikv range`. If a check does not hold, nothing is written and the exit code is 5. A document has up to 64
-checks and writes.")]
+`minikv range` shows revisions. If any check fails, nothing is written and the exit code is 5. A document can contain up to 64 checks \
+and writes.")]
 pub struct TxnArgs {
-    /// JSON document; `-` is standard input
+    /// JSON document; use `-` for standard input
     file: PathBuf,
     #[command(flatten)]
     target: TargetArgs,
@@ -43,9 +43,9 @@ Examples:
   minikv batch keys.json
   echo '{\"do\": [{\"put\": \"kv/a\", \"value\": \"1\"}, {\"put\": \"kv/b\", \"value64\": \"/wA=\"}, {\"delete\": \"kv/c\"}]}' | minikv batch -
 
-Each write is done by itself. If some fail, the others are done, and the exit code is 1. A document has up to 1000 writes.")]
+Writes are independent: if some fail, the others are still applied and the exit code is 1. A document can contain up to 1000 writes.")]
 pub struct BatchArgs {
-    /// JSON document; `-` is standard input
+    /// JSON document; use `-` for standard input
     file: PathBuf,
     #[command(flatten)]
     target: TargetArgs,

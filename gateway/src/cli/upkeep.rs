@@ -21,14 +21,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv verify                              are all bytes there that objects need?
-  minikv verify --deep                       reads every byte, too
+  minikv verify                              check that no object data is missing
+  minikv verify --deep                       also read and check every byte
   minikv verify --deep --json | jq .damage
 
-It concerns the node that is asked. Exit code 1 if anything is damaged or missing; `minikv repair` repairs what has another copy.
-The server goes on when this command is interrupted; the same command shows the work again.")]
+Checks only the node that you connect to. The exit code is 1 if any data is corrupt or missing; `minikv repair` repairs data that has \
+another copy. If you interrupt the command, the check continues on the server; run the command again to see its progress.")]
 pub struct VerifyArgs {
-    /// Read and check every byte; clients keep at least half of the disk's time
+    /// Read and check every byte, leaving at least half of the disk time to clients
     #[arg(long)]
     deep: bool,
     #[command(flatten)]
@@ -40,8 +40,9 @@ pub struct VerifyArgs {
 Examples:
   minikv repair
 
-It reads every byte of the node that is asked. What is damaged or missing is written again from its second copy on this disk, or from
-other nodes. Exit code 1 if something is left, with what to do about it. The server goes on when this command is interrupted.")]
+Reads every byte on the node that you connect to, and restores corrupt or missing data from its mirror copy on the same disk or from \
+other nodes. If anything cannot be repaired, the command explains what to do and exits with code 1. If you interrupt the command, the \
+repair continues on the server.")]
 pub struct RepairArgs {
     #[command(flatten)]
     target: TargetArgs,
@@ -52,9 +53,9 @@ pub struct RepairArgs {
 Examples:
   minikv compact
 
-Reclaims all garbage on the node that is asked. The server compacts by itself once garbage exceeds a quarter of the live data, and
-earlier as the disk fills. Deleted and overwritten objects become garbage after 15 minutes (`store.release-after-seconds`), or much
-sooner on a nearly full disk; the command reports how much is still waiting.")]
+Reclaims all garbage on the node that you connect to. The server compacts automatically once garbage exceeds a quarter of the live data, \
+and earlier as the disk fills. Deleted and overwritten objects become garbage after 15 minutes (`store.release-after-seconds`), or much \
+sooner on a nearly full disk; the command reports how much is still pending.")]
 pub struct CompactArgs {
     #[command(flatten)]
     target: TargetArgs,

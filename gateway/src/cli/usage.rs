@@ -18,8 +18,8 @@ Examples:
   minikv usage
   minikv usage --json | jq '.tenants[] | {name, bytes}'
 
-The numbers are exact, and nothing is counted for them: every write changes them. They are what quotas count: the bytes of all versions and
-of running uploads; versions, delete markers and open uploads.")]
+The figures are exact and require no scan, because every write updates them. Quotas use the same figures: bytes include all versions \
+and uploads in progress, and objects include versions, delete markers and open uploads.")]
 pub struct UsageArgs {
     #[command(flatten)]
     target: TargetArgs,

@@ -21,12 +21,12 @@ pub struct UserArgs {
 enum What {
     /// Create a user
     #[command(
-        after_help = "Examples:\n  minikv user create alice --policy readwrite\n  minikv access-key create --user alice          her first key\n  minikv user create bob --tenant acme --policy tenant-admin\n\nA user without a policy may do nothing. Built in are readonly, readwrite, writeonly, tenant-admin, operator and admin;\nminikv policy ls says what each allows."
+        after_help = "Examples:\n  minikv user create alice --policy readwrite\n  minikv access-key create --user alice          create the user's first access key\n  minikv user create bob --tenant acme --policy tenant-admin\n\nA user without a policy has no permissions. The built-in policies are readonly, readwrite, writeonly, tenant-admin, operator and admin; `minikv policy ls` shows what each allows."
     )]
     Create {
-        /// 1 to 128 letters, digits or any of `-_.@+`
+        /// User name: 1 to 128 letters, digits or any of `-_.@+`
         name: String,
-        /// What the user may do; may be given more than once
+        /// Policy to attach to the user; can be repeated
         #[arg(long = "policy", value_name = "NAME")]
         policies: Vec<String>,
         #[command(flatten)]
@@ -38,20 +38,20 @@ enum What {
         #[command(flatten)]
         place: Place,
     },
-    /// Refuse all keys of a user, from the next request on
+    /// Disable a user. All of the user's access keys stop working immediately.
     #[command(after_help = "Examples:\n  minikv user disable alice")]
     Disable(Named),
-    /// Let a disabled user in again
+    /// Enable a disabled user
     #[command(after_help = "Examples:\n  minikv user enable alice")]
     Enable(Named),
-    /// Delete a user and all its keys. Its buckets stay.
+    /// Delete a user and all of the user's access keys. Buckets are kept.
     #[command(after_help = "Examples:\n  minikv user delete alice")]
     Delete(Named),
 }
 
 #[derive(Args, Debug)]
 struct Named {
-    /// The user
+    /// User name
     name: String,
     #[command(flatten)]
     place: Place,

@@ -29,20 +29,21 @@ const SILENCE: Duration = Duration::from_secs(60);
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv watch                      every key of your default bucket, and then each change
-  minikv watch kv/cfg/ --new        only what happens from now on below cfg/
-  minikv watch photos/ --json       a line of JSON each, for programs:
+  minikv watch                      list your default bucket, then print each change
+  minikv watch kv/cfg/ --new        print only new changes under cfg/
+  minikv watch photos/ --json       print one line of JSON per event:
       {\"type\":\"put\",\"key\":\"photos/a.jpg\",\"revision\":\"00000000002a1000\",\"previous\":...,\"token\":\"T\"}
-  minikv watch photos/ --json --after T    go on after a line that a program has dealt with
+  minikv watch photos/ --json --after T    resume after the last line processed
 
-It goes on until Ctrl-C, also when the server is started again. Lines of the type `token` say that all before them was told.")]
+The command runs until you press Ctrl-C and continues across server restarts. A line of type `token` means that all earlier changes \
+have been reported.")]
 pub struct WatchArgs {
     /// BUCKET/ or BUCKET/PREFIX; without a slash, a prefix in your default bucket (usually kv)
     prefix: Option<String>,
-    /// Leave out the keys that are there already
+    /// Skip existing keys and show only new changes
     #[arg(long)]
     new: bool,
-    /// Only what happened after this token
+    /// Show only changes after this token
     #[arg(
         long,
         value_name = "TOKEN",

@@ -6,13 +6,13 @@ use clap::ValueEnum;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Client {
-    /// AWS command line: commands that create profile `minikv`
+    /// AWS CLI: commands that create the profile `minikv`
     Aws,
     /// Python
     Boto3,
     /// Section for rclone.conf
     Rclone,
-    /// MinIO client: the command that creates alias `minikv`
+    /// MinIO client: command that creates the alias `minikv`
     Mc,
     /// Complete ~/.s3cfg
     S3cmd,
@@ -28,11 +28,11 @@ pub enum Client {
     Spark,
     /// Python (deltalake)
     Delta,
-    /// Provider, and backend for the state
+    /// Provider and state backend
     Terraform,
-    /// File litestream.yml
+    /// Contents of litestream.yml
     Litestream,
-    /// Part of loki.yaml
+    /// Section for loki.yaml
     Loki,
     /// Installation command
     Velero,

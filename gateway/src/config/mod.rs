@@ -54,152 +54,151 @@ documented! {
     #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case", deny_unknown_fields)]
     pub struct Config {
-        /// Directory for all data, created at the first start.
+        /// Directory for all data. It is created on first start.
         ///
-        /// Under systemd the default is $STATE_DIRECTORY.
+        /// Under systemd, the default is $STATE_DIRECTORY.
         pub data_dir: PathBuf,
-        /// What this server is: node (it stores data) or gateway (it serves clients for a cluster, and keeps nothing on disk).
+        /// Role of this server: node (stores data) or gateway (serves clients for a cluster and stores nothing on disk).
         ///
-        /// A gateway needs `join`, with a token of `minikv cluster token --role gateway`.
+        /// A gateway requires `join`, with a token from `minikv cluster token --role gateway`.
         pub role: Role,
-        /// Address of the S3 port.
+        /// Listen address of the S3 port.
         ///
-        /// `:9000` listens on every interface. An address that other machines can reach needs root credentials that
-        /// cannot be guessed.
+        /// `:9000` listens on all interfaces. An address that other machines can reach requires root credentials that cannot be guessed.
         pub s3_addr: ListenAddr,
-        /// Address of the HTTP port: console, health, metrics, administration.
+        /// Listen address of the HTTP port, which serves the console, health checks, metrics and the admin API.
         pub http_addr: ListenAddr,
-        /// Address of a port for keys without a password: `curl -X PUT localhost:5000/my-key -d hi` writes my-key in bucket kv.
+        /// Listen address of an unauthenticated key-value port: `curl -X PUT localhost:5000/my-key -d hi` writes my-key to bucket kv.
         ///
-        /// It must be a loopback address, such as 127.0.0.1:5000. Without it there is no such port.
+        /// It must be a loopback address, such as 127.0.0.1:5000. If unset, the port is disabled.
         pub kv_addr: Option<ListenAddr>,
-        /// Shows /metrics on the HTTP port to everybody. Otherwise only this machine and signed requests see it.
+        /// Allows anonymous access to /metrics on the HTTP port. Otherwise, only local and signed requests are allowed.
         pub public_metrics: bool,
-        /// Answers `mc admin` and `mc quota` on other machines, too. Otherwise only those on this machine.
+        /// Accepts `mc admin` and `mc quota` requests from other machines. Otherwise, only local requests are accepted.
         pub minio_admin: bool,
-        /// Dialect of new policies that arrive through `mc admin`: minio, aws or auto.
+        /// Dialect of new policies created through `mc admin`: minio, aws or auto.
         ///
-        /// auto means minio in stores that were created with cluster version 7 or later, and aws in older ones. Existing policies keep
-        /// their dialect.
+        /// auto means minio in stores created with cluster version 7 or later, and aws in older stores. Existing policies keep their
+        /// dialect.
         pub minio_policy_dialect: MinioPolicyDialect,
-        /// Address for other nodes of a cluster. A single node opens no such port.
+        /// Listen address for traffic between cluster nodes. A single node does not open this port.
         pub rpc_addr: ListenAddr,
-        /// HOST:PORT at which the other nodes of a cluster reach this one. With it, a single store becomes the first node of a cluster.
+        /// HOST:PORT that other nodes use to reach this node. Setting it on a single node makes that node the first of a cluster.
         ///
-        /// A name, an IPv4 address or an [IPv6] one. It may change between starts. A node that joins finds its own address by itself
-        /// if this is not set.
+        /// HOST is a name, an IPv4 address or a bracketed IPv6 address, and can change between restarts. If unset, a joining node detects
+        /// its own address.
         pub advertise_addr: Option<String>,
-        /// TOKEN@HOST:PORT of a cluster that this node joins with an empty data directory; `minikv cluster token` prints it.
+        /// TOKEN@HOST:PORT of the cluster to join when the data directory is empty, as printed by `minikv cluster token`.
         ///
-        /// Several nodes may be named: TOKEN@HOST:PORT,HOST:PORT. A node that has joined ignores it.
+        /// You can list several nodes: TOKEN@HOST:PORT,HOST:PORT. The setting is ignored once the node has joined.
         pub join: Option<Secret>,
-        /// HOST:PORT of the HTTP ports of the machines that begin a cluster together, this one among them. All are given the same list,
-        /// the same root credentials, and an `advertise-addr` each.
+        /// HTTP addresses (HOST:PORT) of the nodes that bootstrap a cluster together, including this one. Give every node the same list,
+        /// the same root credentials and its own `advertise-addr`.
         ///
-        /// No token is needed. The first one begins the cluster as soon as all are there, and the others join it. So does a machine
-        /// later that comes back with an empty disk. A node that has data ignores it.
+        /// No token is needed. The first node creates the cluster once all nodes are up, and the others join it. A node that later returns
+        /// with an empty disk also joins. A node that has data ignores this setting.
         pub initial_nodes: Vec<String>,
-        /// Id of the cluster that this node belongs to, which `minikv cluster token` prints. With it the server does not start on an
-        /// empty data directory (a disk that is not mounted, or was lost), instead of beginning a new store there.
+        /// ID of this node's cluster, as printed by `minikv cluster token`. If set, the server refuses to start on an empty data directory
+        /// (such as an unmounted or lost disk) instead of creating a new store.
         pub cluster: Option<String>,
-        /// Nodes of a zone may fail together. Copies are spread over zones. By default each machine is one.
+        /// Failure domain of this node. Replicas are spread across zones. By default, each machine is its own zone.
         pub zone: Option<String>,
-        /// Copies of everything, once the cluster has as many nodes: 3, or 5 so that any two may fail.
+        /// Number of replicas once the cluster has that many nodes: 3, or 5 to tolerate the loss of any two nodes.
         ///
-        /// It counts while there is one node. Later `minikv cluster replicas` changes it.
+        /// The setting applies only while there is a single node. After that, use `minikv cluster replicas`.
         pub replicas: u32,
-        /// With join: the id of a node that is lost for good. The new node takes its place, and nothing else moves.
+        /// ID of a permanently lost node to replace; used with `join`. The new node takes over its replicas, and no other data moves.
         pub replace: Option<String>,
-        /// Addresses of other nodes as NODE=HOST:PORT, for a start after which all of them have new addresses.
+        /// Addresses of the other nodes, as NODE=HOST:PORT. Use this to restart a cluster after all of its addresses have changed.
         pub peers: Vec<String>,
-        /// Host names of this server. A request to BUCKET.NAME is one for that bucket (virtual-host style).
+        /// Host names of this server. A request to BUCKET.NAME addresses that bucket (virtual-hosted style).
         pub domains: Vec<String>,
-        /// The only region that requests may be signed for, and the region of every bucket.
+        /// Region of all buckets. Requests must be signed for this region.
         ///
-        /// Without it requests of any region are accepted, and buckets are in us-east-1.
+        /// If unset, requests signed for any region are accepted, and buckets are in us-east-1.
         pub region: Option<String>,
-        /// Accepts requests and URLs with the older Signature Version 2, too. boto3 presigns with it by default.
+        /// Also accepts requests and URLs signed with the older Signature Version 2, which boto3 uses for presigned URLs by default.
         pub signature_v2: bool,
         /// Object ownership of new buckets: BucketOwnerEnforced (ACLs are disabled), BucketOwnerPreferred or ObjectWriter.
         ///
         /// With ObjectWriter, applications that send `x-amz-acl: public-read` work without further setup.
         pub default_object_ownership: Ownership,
-        /// Web pages of these origins (`https://app.example.org`, or `*`) may use buckets that have no CORS rules of their own.
+        /// Origins (`https://app.example.org`, or `*`) allowed to make cross-origin requests to buckets that have no CORS rules.
         pub cors_origins: Vec<String>,
-        /// Shows the console on the HTTP port. Without it `/` is closed as all other paths are.
+        /// Serves the web console on the HTTP port. If disabled, `/` requires authentication like any other path.
         pub console: bool,
-        /// Where browsers find the S3 port, such as https://s3.example.org, if a proxy or another name stands before it.
+        /// Public URL of the S3 port, such as https://s3.example.org, if browsers reach it through a proxy or another host name.
         ///
-        /// The console's links lead there. By default it is the host of the console, with the number of the S3 port.
+        /// The console uses it in links. The default is the console's host with the S3 port number.
         pub s3_url: Option<String>,
-        /// Where browsers find the console, such as https://console.example.org, if a proxy or another name stands before it.
+        /// Public URL of the console, such as https://console.example.org, if browsers reach it through a proxy or another host name.
         ///
-        /// Only pages of that address may use the S3 port as the console does.
+        /// Only pages from this origin get the console's cross-origin access to the S3 port.
         pub console_url: Option<String>,
-        /// Reverse proxies in front of this server (10.0.0.5, 10.0.0.0/8), whose X-Forwarded-For and X-Forwarded-Proto headers are trusted.
+        /// Reverse proxies (such as 10.0.0.5 or 10.0.0.0/8) whose X-Forwarded-For and X-Forwarded-Proto headers are trusted.
         ///
-        /// Policies then see the client's address and protocol, and the audit trail its address. From other peers the headers are ignored.
+        /// Policies then see the client's address and protocol, and the audit trail records the client's address. These headers are ignored
+        /// from all other peers.
         pub trusted_proxies: Vec<String>,
-        /// Certificate of both ports: files (tls-cert and tls-key; without them the ports speak plain http) or auto
+        /// Source of the TLS certificate for the S3 and HTTP ports: files (tls-cert and tls-key; plain HTTP if they are unset) or auto
         /// (signed by a local CA).
         ///
-        /// Clients must trust that CA. It lies in DATA-DIR/tls/ca.pem.
+        /// With auto, clients must trust the CA certificate in DATA-DIR/tls/ca.pem.
         pub tls: TlsMode,
-        /// PEM file with the certificate chain, the server's own certificate first. With it both ports speak https.
+        /// PEM file with the certificate chain, server certificate first. Setting it enables HTTPS on the S3 and HTTP ports.
         ///
-        /// When the files change, the server uses the new pair within seconds. It refuses a pair that does not fit, and
-        /// keeps the old one.
+        /// The server reloads the certificate and key within seconds of a change. If they do not match, it keeps the previous pair.
         pub tls_cert: Option<PathBuf>,
-        /// PEM file with the key of that certificate, not encrypted.
+        /// PEM file with the unencrypted private key for tls-cert.
         pub tls_key: Option<PathBuf>,
         /// Access key of the root user.
         ///
-        /// Without it the first start makes a random one and keeps it. A key given later replaces that one.
+        /// If unset, a random key is generated and stored on first start. A key that you set later replaces it.
         pub root_access_key: Option<String>,
-        /// Secret key of the root user. MINIKV_ROOT_SECRET_KEY_FILE keeps it out of the config file.
+        /// Secret key of the root user. Use MINIKV_ROOT_SECRET_KEY_FILE to keep it out of the config file.
         pub root_secret_key: Option<Secret>,
-        /// Storage engine: native (on disk), memory (rebuilt at every start; for small stores), sled, or rocksdb (in builds
-        /// with that feature).
+        /// Storage engine: native (on disk), memory (rebuilt on every start; for small stores), sled, or rocksdb (in builds with that
+        /// feature).
         ///
-        /// It may change between starts: the log and its checkpoints rebuild every engine.
+        /// You can change the engine between restarts, because every engine can be rebuilt from the log and its checkpoints.
         pub engine: Engine,
-        /// When a write is forced to disk: always (before it is acknowledged), interval or never.
+        /// When writes are flushed to disk: always (before they are acknowledged), interval or never.
         ///
-        /// With interval and never, a power cut loses acknowledged writes.
+        /// With interval or never, a power failure can lose acknowledged writes.
         pub fsync: Fsync,
-        /// Milliseconds between two fsyncs, when fsync is interval.
+        /// Time between fsyncs, in milliseconds, when fsync is set to interval.
         pub fsync_interval_ms: u64,
-        /// File with the master keys of server-side encryption; `minikv key add` makes one.
+        /// File with the master keys for server-side encryption. `minikv key add` creates one.
         ///
-        /// By default keyring.toml in the data directory, made at the first start. A stolen disk then holds the data and
-        /// its keys.
+        /// The default is keyring.toml in the data directory, created on first start. In that case, a stolen disk contains both the data
+        /// and its keys.
         pub keyring: Option<PathBuf>,
-        /// Accepts SSE-C keys over plain http, where others on the network can read them. For tests only.
+        /// Accepts SSE-C keys over plain HTTP, where others on the network can read them. For testing only.
         pub sse_c_over_http: bool,
-        /// Records who changed what, and who was refused; `minikv audit search` reads it.
+        /// Records changes and denied requests in the audit trail. Use `minikv audit search` to read it.
         pub audit: bool,
-        /// Days for which the audit trail stays.
+        /// Number of days to keep audit records.
         pub audit_days: u64,
-        /// Bytes that the audit trail may have, compressed; the oldest records go first.
+        /// Maximum compressed size of the audit trail, in bytes. The oldest records are deleted first.
         pub audit_bytes: u64,
-        /// URL of an OpenTelemetry collector, such as http://127.0.0.1:4318, to which a trace of each request is sent (OTLP over HTTP).
+        /// URL of an OpenTelemetry collector, such as http://127.0.0.1:4318, that receives a trace of each request (OTLP over HTTP).
         ///
-        /// Without it nothing is sent. OpenTelemetry's own variables say the rest: docs/traces.md.
+        /// If unset, no traces are sent. The standard OpenTelemetry variables control the other options; see docs/traces.md.
         pub otlp_endpoint: Option<String>,
-        /// Opens an anonymous demo under /s3/ on the HTTP port. All addresses must be loopback ones.
+        /// Enables an anonymous demo under /s3/ on the HTTP port. All listen addresses must be loopback addresses.
         pub demo: bool,
         /// Log level (error, warn, info, debug, trace), or a filter such as info,minikv::s3=debug.
         pub log: String,
-        /// Format of log lines: auto (pretty on a terminal, json otherwise), pretty or json.
+        /// Log format: auto (pretty on a terminal, json otherwise), pretty or json.
         pub log_format: LogFormat,
-        /// Users beside root, in the config file only: one [[users]] block each, at the end of the file. access-key and
+        /// Users other than root, set only in the config file. Add one `[[users]]` block per user at the end of the file; access-key and
         /// secret-key are required.
         ///
-        /// A user cannot reach what another one owns. Usage is counted by tenant; by default each user has its own.
+        /// A user cannot access another user's resources. Usage is tracked per tenant; by default, each user has a separate tenant.
         pub users: Vec<User>,
         /// Limits and timeouts for clients.
         pub limits: Limits,
-        /// Sizes and intervals of the store.
+        /// Storage sizes and intervals.
         pub store: Store,
     }
 }
@@ -208,27 +207,27 @@ documented! {
     #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case", deny_unknown_fields)]
     pub struct Limits {
-        /// Connections to one port at a time. Further ones are answered SlowDown and closed.
+        /// Maximum concurrent connections per port. Additional connections receive SlowDown and are closed.
         pub connections: u32,
-        /// S3 requests handled at a time. Further ones wait for 0.1 s and are then answered SlowDown.
+        /// Maximum concurrent S3 requests. Additional requests wait for 0.1 s and then receive SlowDown.
         ///
-        /// A request that waits for a slow client is not counted.
+        /// Requests that are waiting for a slow client do not count.
         pub requests_in_flight: u32,
-        /// S3 requests of one access key in a second, on each server; 0: any number. Further ones are answered SlowDown.
+        /// Maximum S3 requests per second for each access key, on each server; 0 means unlimited. Additional requests receive SlowDown.
         pub key_requests_per_second: u32,
-        /// S3 requests of all keys of a tenant in a second, on each server; 0: any number.
+        /// Maximum S3 requests per second for all keys of a tenant combined, on each server; 0 means unlimited.
         pub tenant_requests_per_second: u32,
-        /// TLS handshakes at a time. Further ones wait.
+        /// Maximum concurrent TLS handshakes. Additional handshakes wait.
         pub handshakes: u32,
-        /// Timeout for the head of a request, and for the TLS handshake.
+        /// Timeout for reading request headers, and for the TLS handshake.
         pub header_timeout_seconds: u64,
-        /// Timeout for a connection without a request.
+        /// Timeout for idle connections.
         pub idle_timeout_seconds: u64,
-        /// A client that uploads more slowly than this for 30 s is cut off.
+        /// Minimum upload rate. A client that stays below it for 30 s is disconnected.
         pub slowest_upload_bytes_per_second: u64,
-        /// Timeout for a client that reads nothing of its answer.
+        /// Timeout for a client that stops reading its response.
         pub stalled_download_seconds: u64,
-        /// Time for requests in flight to finish when the server is told to stop.
+        /// Time allowed for in-flight requests to finish during shutdown.
         pub drain_seconds: u64,
     }
 }
@@ -237,21 +236,21 @@ documented! {
     #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case", deny_unknown_fields)]
     pub struct Store {
-        /// Size of the longest log segments; the first have 4 MiB. 0 takes a 64th of the disk, at most 256 MiB.
+        /// Maximum size of a log segment; the first segments are 4 MiB. 0 means 1/64 of the disk, up to 256 MiB.
         pub segment_mib: u32,
-        /// Memory for rows that are in no checkpoint yet.
+        /// Memory for the memtables (overlays), which hold rows that have not been checkpointed yet.
         pub overlay_mib: u32,
-        /// Memory for rows read from checkpoints. Indexes and filters take up to as much again: about two bytes per object.
+        /// Cache for rows read from checkpoints. Indexes and filters use up to the same amount in addition, about two bytes per object.
         pub block_cache_mib: u32,
-        /// Time until the space of a deleted object is freed. Reads that began before the delete may take this long.
+        /// Delay before the space of a deleted object is freed. Reads that started before the delete have this long to finish.
         pub release_after_seconds: u64,
-        /// Age at which an unfinished multipart upload is aborted.
+        /// Age at which an incomplete multipart upload is aborted.
         pub upload_expiry_days: u64,
-        /// The scrubber reads everything on the disk once in this time, and repairs what is damaged.
+        /// Length of a scrub cycle, in which the scrubber reads all data on the disk and repairs any corruption.
         pub scrub_days: u64,
-        /// Length of a day in lifecycle rules. Shorter than 86400 for tests only.
+        /// Length of a day in lifecycle rules. Use values below 86400 only for testing.
         ///
-        /// The expiry dates that clients see (x-amz-expiration) count real days.
+        /// The expiration dates that clients see (x-amz-expiration) always use real days.
         pub lifecycle_day_seconds: u64,
     }
 }

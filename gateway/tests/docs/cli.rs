@@ -4,7 +4,8 @@ use clap::builder::PossibleValue;
 use clap::{Arg, Command};
 
 const HEAD: &str = "\
-`minikv` alone starts a server. `minikv COMMAND --help` explains a command. With `--json`, answers and errors are JSON.
+Running `minikv` without a command starts a server. `minikv COMMAND --help` describes a command, and `--json` prints results and
+errors as JSON.
 ";
 
 const TOPICS: [(&str, &[&str]); 16] = [
@@ -70,7 +71,7 @@ const TOPICS: [(&str, &[&str]); 16] = [
             "policy delete",
         ],
     ),
-    ("Other stores", &["import", "export"]),
+    ("Import and export", &["import", "export"]),
     ("Backups", &["backup", "restore"]),
     ("Health", &["status", "health", "doctor"]),
     (
@@ -93,21 +94,21 @@ const TOPICS: [(&str, &[&str]); 16] = [
         ],
     ),
     (
-        "Other clients",
+        "Client configuration",
         &["env", "client-config", "credentials show"],
     ),
     ("Encryption keys", &["key list", "key add", "key rotate"]),
-    ("Upkeep", &["verify", "repair", "compact", "recover"]),
+    ("Maintenance", &["verify", "repair", "compact", "recover"]),
     ("Shells and man pages", &["completion", "man"]),
 ];
 
 const SETTINGS: &str = "
-Options: `--config FILE`, and each [setting](configuration.md) without a dot in its name.
+Accepts `--config FILE` and a flag for each [setting](configuration.md) that has no dot in its name.
 ";
 
 const WHICH_SERVER: &str = "\
-Run in the directory where the server was started, commands find its address and keys by themselves. In other places
-`--data-dir` names its data directory, or the first five options name address and keys.";
+When you run a command in the directory where the server was started, it finds the server's address and credentials automatically.
+Elsewhere, pass the server's data directory with `--data-dir`, or set the address and credentials with the first five options.";
 
 /// Heading in `--help` of the options that all commands for a server share.
 const SHARED: &str = "Server";
@@ -146,8 +147,8 @@ pub fn page() -> String {
         }
     }
     page.push_str(&format!(
-        "\n## Which server\n\n{WHICH_SERVER}\n\n{}\nThese commands have the options: {}.\n",
-        table("option", &shared),
+        "\n## Connection options\n\n{WHICH_SERVER}\n\n{}\nThese options apply to: {}.\n",
+        table("Option", &shared),
         clients.join(", ")
     ));
     page
@@ -174,7 +175,7 @@ fn exit_codes(root: &Command) -> String {
         format!("| {number} | {meaning} |\n")
     });
     format!(
-        "| exit code | meaning |\n|---|---|\n{}",
+        "| Exit code | Meaning |\n|---|---|\n{}",
         rows.collect::<String>()
     )
 }
@@ -188,7 +189,7 @@ fn section(name: &str, command: &Command) -> String {
     } else {
         let own = options(command, false);
         if !own.is_empty() {
-            text.push_str(&format!("\n{}", table("option", &own)));
+            text.push_str(&format!("\n{}", table("Option", &own)));
         }
         for arg in command.get_positionals() {
             let choices = arg.get_possible_values();
@@ -249,7 +250,7 @@ fn meaning(arg: &Arg) -> String {
         let choices = arg.get_possible_values();
         let choices: Vec<&str> = choices.iter().map(|choice| choice.get_name()).collect();
         if !choices.is_empty() {
-            text.push_str(&format!(": {}", choices.join(", ")));
+            text.push_str(&format!(" (one of: {})", choices.join(", ")));
         }
         if let [default] = arg.get_default_values() {
             text.push_str(&format!(" (default: {})", default.to_string_lossy()));
@@ -266,7 +267,8 @@ fn meaning(arg: &Arg) -> String {
 }
 
 fn table(title: &str, rows: &[(String, String)]) -> String {
-    let mut text = format!("| {} | |\n|---|---|\n", title.replace(['<', '>'], ""));
+    let title = title.replace(['<', '>'], "");
+    let mut text = format!("| {title} | Description |\n|---|---|\n");
     for (name, meaning) in rows {
         text.push_str(&format!("| `{name}` | {} |\n", meaning.replace('|', "\\|")));
     }

@@ -5,18 +5,18 @@ use minikv::config::sources::Given;
 use minikv::config::{Environment, load};
 
 const HEAD: &str = "\
-minikv runs without any setting: data in `./minikv-data`, ports on 127.0.0.1, random root credentials.
+minikv needs no configuration. By default, it stores data in `./minikv-data`, listens on 127.0.0.1 and generates random root credentials.
 
-A setting can be given in three places. The first one that has it counts, before the default:
+Settings come from three sources, listed in order of precedence. If no source sets a value, the default applies.
 
-| place | form | example |
+| Source | Syntax | Example |
 |---|---|---|
-| flag | `--KEY`, for settings without a dot | `minikv --s3-addr :9000` |
-| environment | the variable, or the variable with `_FILE` for a file that holds the value | `MINIKV_ROOT_SECRET_KEY_FILE=/run/secrets/root` |
-| config file (TOML) | `KEY = VALUE`; `a.b` is key `b` of table `[a]` | `minikv --config minikv.toml` |
+| Flag | `--KEY`, for settings without a dot | `minikv --s3-addr :9000` |
+| Environment | The variable name; append `_FILE` to read the value from a file | `MINIKV_ROOT_SECRET_KEY_FILE=/run/secrets/root` |
+| Config file (TOML) | `KEY = VALUE`; `a.b` is key `b` in table `[a]` | `minikv --config minikv.toml` |
 
-`minikv config example` prints a file with all settings, `minikv config show` each value and where it came from.
-Unknown keys and values that make no sense are refused at the start, with exit code 78.
+`minikv config example` prints a config file with all settings, and `minikv config show` prints each value and its source.
+If a key is unknown or a value is invalid, the server exits at startup with code 78.
 
 In a path, a leading `~` or `$HOME` means the home directory. If the literal path (`./~/minikv`) already holds data, the server
 keeps using it and logs a warning.
@@ -46,9 +46,9 @@ const TOPICS: [Topic; 14] = [
             "minio-policy-dialect",
             "domains",
         ],
-        example: "s3-addr = \":9000\"                # every interface\n\
-                  http-addr = \"127.0.0.1:9001\"     # this machine only\n\
-                  domains = [\"s3.example.org\"]     # photos.s3.example.org is bucket photos",
+        example: "s3-addr = \":9000\"                # all interfaces\n\
+                  http-addr = \"127.0.0.1:9001\"     # localhost only\n\
+                  domains = [\"s3.example.org\"]     # photos.s3.example.org addresses bucket photos",
     },
     Topic {
         title: "Console",
@@ -96,18 +96,18 @@ const TOPICS: [Topic; 14] = [
                   [[users]]\n\
                   access-key = \"ALICESKEY\"\n\
                   secret-key = \"another-long-secret\"\n\
-                  canonical-id = \"alice\"         # owner id in answers; made from the access key when left out\n\
+                  canonical-id = \"alice\"         # owner ID in responses; derived from the access key if omitted\n\
                   display-name = \"Alice\"\n\
-                  email = \"alice@example.org\"    # for people; nothing is sent there\n\
-                  tenant = \"photos\"              # its usage counts towards this tenant",
+                  email = \"alice@example.org\"    # informational; no email is sent\n\
+                  tenant = \"photos\"              # the user's usage counts toward this tenant",
     },
     Topic {
         title: "Server-side encryption",
         keys: &["keyring", "sse-c-over-http"],
-        example: "keyring = \"/etc/minikv/keyring.toml\"     # made by: minikv key add main --keyring FILE",
+        example: "keyring = \"/etc/minikv/keyring.toml\"     # create with: minikv key add main --keyring FILE",
     },
     Topic {
-        title: "Log lines",
+        title: "Logging",
         keys: &["log", "log-format"],
         example: "log = \"info,minikv::s3=debug\"\nlog-format = \"json\"",
     },
@@ -127,7 +127,7 @@ const TOPICS: [Topic; 14] = [
         example: "audit-days = 365\naudit-bytes = 10000000000",
     },
     Topic {
-        title: "Limits for clients",
+        title: "Client limits",
         keys: &[
             "limits.connections",
             "limits.requests-in-flight",
@@ -143,7 +143,7 @@ const TOPICS: [Topic; 14] = [
         example: "[limits]\nconnections = 1000\ndrain-seconds = 60",
     },
     Topic {
-        title: "Sizes and times of the store",
+        title: "Storage tuning",
         keys: &[
             "store.segment-mib",
             "store.overlay-mib",
@@ -174,7 +174,7 @@ pub fn page() -> String {
     let mut page = format!("# Settings\n\n{}\n\n{HEAD}", super::NOTE);
     for topic in &TOPICS {
         page.push_str(&format!("\n## {}\n\n", topic.title));
-        page.push_str("| key, flag, variable | default | meaning |\n|---|---|---|\n");
+        page.push_str("| Key, flag, variable | Default | Description |\n|---|---|---|\n");
         for key in topic.keys {
             let setting = settings().iter().find(|setting| setting.path == *key);
             page.push_str(&row(setting.unwrap()));

@@ -29,16 +29,16 @@ const SECRET_KEY: &str = "MINIKV_BACKUP_SECRET_KEY";
 #[derive(Args, Debug)]
 #[command(next_help_heading = "For s3://")]
 pub struct BucketArgs {
-    /// Address of the store that keeps the backups [env: MINIKV_BACKUP_ENDPOINT]
+    /// Endpoint of the S3 store that holds the backups [env: MINIKV_BACKUP_ENDPOINT]
     #[arg(long, value_name = "URL")]
     store_endpoint: Option<String>,
-    /// Take its keys and region from this profile of the AWS tools [env: MINIKV_BACKUP_ACCESS_KEY, MINIKV_BACKUP_SECRET_KEY]
+    /// AWS profile with the backup store's credentials and region [env: MINIKV_BACKUP_ACCESS_KEY, MINIKV_BACKUP_SECRET_KEY]
     #[arg(long, value_name = "NAME")]
     store_profile: Option<String>,
-    /// Its region; by default that of the profile, or what the store says
+    /// Region of the backup store; defaults to the profile's region, or the region that the store reports
     #[arg(long, value_name = "REGION")]
     store_region: Option<String>,
-    /// Trust this CA or certificate (a PEM file) of it, and no other
+    /// Trust only this CA or certificate (a PEM file) for the backup store
     #[arg(long, value_name = "FILE")]
     store_ca_cert: Option<PathBuf>,
 }

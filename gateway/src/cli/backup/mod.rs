@@ -37,29 +37,29 @@ use crate::config::Environment;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
-A backup has the whole store or cluster as it was at one moment: objects, versions, buckets, users, quotas and keys. It holds every secret of the store. The server goes on meanwhile. Only what the place does not have yet is copied, also after an interruption.
+A backup is a point-in-time copy of the whole store or cluster: objects, versions, buckets, users, quotas and keys. It contains all of the store's secrets. The server stays online during the backup. Only data that the destination does not have yet is copied, including after an interruption.
 
 Examples:
   minikv backup /mnt/backup --keep 30
   minikv backup s3://vault/minikv --store-endpoint https://s3.example.org --store-profile vault
   minikv backup /mnt/backup --list
-  minikv backup /mnt/backup --verify          reads every byte of the newest one")]
+  minikv backup /mnt/backup --verify          check every byte of the latest backup")]
 pub struct BackupArgs {
-    /// A directory, or s3://BUCKET/PREFIX in another store
+    /// Backup destination: a directory, or s3://BUCKET/PREFIX in another store
     place: String,
-    /// Afterwards delete all but so many backups of this store
+    /// After the backup, keep only this many backups of this store and delete the older ones
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["list", "verify"])]
     keep: Option<NonZeroUsize>,
-    /// Copy everything, and use no file of an earlier backup
+    /// Copy everything instead of reusing files from earlier backups
     #[arg(long, conflicts_with_all = ["list", "verify"])]
     full: bool,
-    /// Make none, and list those that are there
+    /// List existing backups instead of creating one
     #[arg(long, conflicts_with = "verify")]
     list: bool,
-    /// Make none, and check every byte of one that is there
+    /// Check every byte of an existing backup instead of creating one
     #[arg(long)]
     verify: bool,
-    /// The one to check; by default the newest
+    /// Backup to verify; defaults to the latest
     #[arg(long, value_name = "NAME", requires = "verify")]
     name: Option<String>,
     #[command(flatten)]

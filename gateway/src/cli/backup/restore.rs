@@ -31,22 +31,22 @@ const OR_ACCEPT: &str =
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The data directory must be new or empty. It becomes a single node with the keys that the store had, also if the backup is of a cluster; other nodes can join it.
+The data directory must be new or empty. The result is a single node with the original store's keys, even if the backup was taken from a cluster. Other nodes can then join it.
 
 Examples:
   minikv restore /mnt/backup --data-dir /srv/minikv
-  minikv restore /mnt/backup --name 20261224 --data-dir ./yesterday      the last one of that day
+  minikv restore /mnt/backup --name 20261224 --data-dir ./yesterday      restore the last backup of that day
   minikv restore s3://vault/minikv --store-endpoint https://s3.example.org --store-profile vault")]
 pub struct RestoreArgs {
-    /// Where `minikv backup` has written to: a directory, or s3://BUCKET/PREFIX
+    /// Location of the backups: a directory, or s3://BUCKET/PREFIX
     place: String,
-    /// The backup, or how its name begins; by default the newest
+    /// Name or name prefix of the backup; defaults to the latest
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// The data directory to make [env: MINIKV_DATA_DIR]
+    /// Data directory to create [env: MINIKV_DATA_DIR]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Go on if bytes of objects are damaged or missing; reads of these objects will fail
+    /// Continue if object data is corrupt or missing; reads of the affected objects will fail
     #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]

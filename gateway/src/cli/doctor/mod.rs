@@ -19,7 +19,7 @@ use crate::config::Environment;
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "It writes a small file beside the data for a second, and makes a bucket for one object, which it deletes again. Exit code 1: something fails.\n\nExamples:\n  minikv doctor\n  minikv doctor --json | jq '.findings[] | select(.verdict != \"ok\")'\n  minikv doctor --endpoint https://s3.example.com --http-endpoint https://s3.example.com:9001"
+    after_help = "The checks briefly write a small file next to the data, and create and delete a bucket with one object. The exit code is 1 if any check fails.\n\nExamples:\n  minikv doctor\n  minikv doctor --json | jq '.findings[] | select(.verdict != \"ok\")'\n  minikv doctor --endpoint https://s3.example.com --http-endpoint https://s3.example.com:9001"
 )]
 pub struct DoctorArgs {
     #[command(flatten)]

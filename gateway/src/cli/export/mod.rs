@@ -33,19 +33,19 @@ const PARALLEL: usize = 8;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The same command again writes what is new or has changed. A key with an unusual name becomes a file with % in its name: `a%` is the object `a` beside `a/b`.
+Running the command again writes only new and changed objects. Keys that are not usable as file names are escaped with %. For example, if both `a` and `a/b` exist, object `a` is written to the file `a%`.
 
 Examples:
   minikv export photos ./photos
   minikv export photos/2026/ ./photos
-  minikv export photos ./photos --stopped --data-dir /mnt/old-disk     of a server that does not run, also of a damaged one")]
+  minikv export photos ./photos --stopped --data-dir /mnt/old-disk     export from a stopped server, even a damaged one")]
 pub struct ExportArgs {
-    /// BUCKET, or BUCKET/PREFIX
+    /// BUCKET or BUCKET/PREFIX to export
     #[arg(value_name = "BUCKET")]
     from: String,
-    /// Directory for the files; it is created
+    /// Output directory; created if necessary
     dir: PathBuf,
-    /// Read the data directory of a server that does not run, and change nothing in it
+    /// Read directly from the data directory of a stopped server, without modifying it
     #[arg(long)]
     stopped: bool,
     #[command(flatten)]

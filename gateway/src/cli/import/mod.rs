@@ -53,35 +53,35 @@ const MAX_CONFLICTS: u32 = 4;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The same command again copies what is missing or has changed. Nothing is deleted, here or at the source. What could not be copied is named at the end, and the exit code is not 0.
+Running the command again copies only missing and changed objects. Nothing is deleted from the source or the destination. Anything that could not be copied is listed at the end, and the exit code is then nonzero.
 
 Examples:
   minikv import --from https://minio.example.org:9000 --from-profile minio
-  minikv import --from http://old:9000 --dry-run            what would be copied
+  minikv import --from http://old:9000 --dry-run            show what would be copied
   minikv import --from http://old:9000 --bucket photos --prefix 2026/
   minikv import --from http://old:9000 --bucket photos --into archive")]
 pub struct ImportArgs {
     #[command(flatten)]
     source: SourceArgs,
-    /// Copy only this bucket; may be given more than once
+    /// Copy only this bucket; can be repeated
     #[arg(long, value_name = "NAME")]
     bucket: Vec<String>,
-    /// Copy only keys that begin with this
+    /// Copy only keys with this prefix
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
-    /// Name of the bucket here, if it is to be another one
+    /// Name of the destination bucket, if different from the source bucket
     #[arg(long, value_name = "NAME", requires = "bucket")]
     into: Option<String>,
-    /// Show what would be copied, and change nothing
+    /// Show what would be copied without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Copy objects only, and leave the settings of buckets alone
+    /// Copy only objects, not bucket settings
     #[arg(long)]
     no_settings: bool,
-    /// Copy over objects that were changed here, too
+    /// Also overwrite objects that were modified at the destination
     #[arg(long)]
     overwrite: bool,
-    /// Objects and parts that are copied at the same time
+    /// Number of objects and parts to copy concurrently
     #[arg(long, value_name = "COUNT", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
     parallel: u16,
     #[command(flatten)]

@@ -25,10 +25,10 @@ const SECRET_KEY: &str = "MINIKV_FROM_SECRET_KEY";
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Source")]
 pub struct SourceArgs {
-    /// Address of the store to copy from, such as https://minio.example.org:9000
+    /// Endpoint of the source store, such as https://minio.example.org:9000
     #[arg(long, value_name = "URL")]
     pub from: String,
-    /// Access key at the source [env: MINIKV_FROM_ACCESS_KEY, AWS_ACCESS_KEY_ID]
+    /// Access key for the source [env: MINIKV_FROM_ACCESS_KEY, AWS_ACCESS_KEY_ID]
     #[arg(
         long,
         value_name = "KEY",
@@ -36,7 +36,7 @@ pub struct SourceArgs {
         allow_hyphen_values = true
     )]
     pub from_access_key: Option<String>,
-    /// Secret key at the source; in a variable, other users of this machine cannot see it [env: MINIKV_FROM_SECRET_KEY, AWS_SECRET_ACCESS_KEY]
+    /// Secret key for the source; use a variable to hide it from other local users [env: MINIKV_FROM_SECRET_KEY, AWS_SECRET_ACCESS_KEY]
     #[arg(
         long,
         value_name = "SECRET",
@@ -44,13 +44,13 @@ pub struct SourceArgs {
         allow_hyphen_values = true
     )]
     pub from_secret_key: Option<String>,
-    /// Take keys and region from this profile of the AWS tools [env: AWS_PROFILE]
+    /// AWS profile with the source's credentials and region [env: AWS_PROFILE]
     #[arg(long, value_name = "NAME")]
     pub from_profile: Option<String>,
-    /// Region of the source; by default that of the profile, or what the source says [env: AWS_REGION]
+    /// Region of the source; defaults to the profile's region, or the region that the source reports [env: AWS_REGION]
     #[arg(long, value_name = "REGION")]
     pub from_region: Option<String>,
-    /// Trust this CA or certificate (a PEM file) of the source, and no other [env: AWS_CA_BUNDLE]
+    /// Trust only this CA or certificate (a PEM file) for the source [env: AWS_CA_BUNDLE]
     #[arg(long, value_name = "FILE")]
     pub from_ca_cert: Option<PathBuf>,
 }
