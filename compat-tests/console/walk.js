@@ -1,4 +1,4 @@
-// Walks through the console as a user does. Each step is a promise; the first that is not kept ends the walk with a picture.
+// End-to-end test of the console in Chromium. The first step that fails ends the run, with a screenshot if SCREENSHOTS is set.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -23,9 +23,9 @@ const browser = await chromium.launch({
 let passed = 0;
 const began = Date.now();
 
-/** @returns a page on which every error of a script and every breach of the security policy ends the walk */
+/** @returns a page on which any script error or Content Security Policy violation fails the test */
 async function open(options = {}) {
-  // Without motion nothing fades in: text that is half there would fail the check of its contrast.
+  // Reduced motion disables fade-ins: partly transparent text would fail the contrast check.
   const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, acceptDownloads: true, reducedMotion: "reduce", ...options });
   const page = await context.newPage();
   page.setDefaultTimeout(10_000);
@@ -60,7 +60,7 @@ async function step(page, promise, work) {
   console.log(`ok  ${promise} (${Date.now() - start} ms)`);
 }
 
-/** Nothing that keeps people with a screen reader, weak eyes or a keyboard out. */
+/** Asserts that axe finds no WCAG level A or AA violations. */
 async function isAccessible(page, name) {
   await page.evaluate(`${axe}; undefined`);
   const { violations } = await page.evaluate(() => globalThis.axe.run({ runOnly: ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"] }));
@@ -72,7 +72,7 @@ async function picture(page, name) {
   if (pictures) await page.screenshot({ path: `${pictures}/${name}.png` });
 }
 
-/** Asks the server without the console, as root. */
+/** Calls the key-value API as root, without the console. */
 async function kv(method, path, body) {
   const authorization = `Basic ${btoa(`${root.access_key}:${root.secret_key}`)}`;
   const answer = await fetch(`${address}/kv/v1/${path}`, { method, body, headers: { authorization } });
@@ -80,7 +80,7 @@ async function kv(method, path, body) {
   return answer;
 }
 
-/** Asks as the page does. */
+/** Sends a request with the page's session. */
 function ask(page, method, path, body) {
   return page.evaluate(
     async ([method, path, body]) => {
@@ -92,13 +92,13 @@ function ask(page, method, path, body) {
   );
 }
 
-/** Makes a user with a key. */
+/** Creates a user with an access key. */
 async function user(page, name, policy, tenant = "default") {
   await ask(page, "POST", "/admin/v1/users", { name, tenant, policies: [policy] });
   return ask(page, "POST", "/admin/v1/access-keys", { user: name, tenant });
 }
 
-/** Bytes of the console's files that a page has loaded, as they were sent. */
+/** The transfer size, in bytes, of the console files that a page has loaded. */
 function loaded(page) {
   return page.evaluate(() => {
     const own = performance.getEntries().filter(({ entryType, name }) => entryType === "navigation" || name.includes("/console/"));
@@ -106,7 +106,7 @@ function loaded(page) {
   });
 }
 
-/** Bytes of a compressed answer. */
+/** The size of a compressed response, in bytes. */
 function sent(url) {
   return new Promise((resolve, reject) => {
     get(url, { headers: { "accept-encoding": "zstd" } }, (answer) => {
@@ -117,7 +117,7 @@ function sent(url) {
   });
 }
 
-/** Of a busy machine. The aim on a quiet one is 200 ms. */
+/** The limit allows for a busy machine. The target on an idle one is 200 ms. */
 const FIRST_PAINT_MS = Number(process.env.FIRST_PAINT_MS ?? 5000);
 
 const visitor = await open();
@@ -140,7 +140,7 @@ const page = await open();
 const main = page.getByRole("main");
 const link = (name) => page.getByRole("navigation", { name: "Pages" }).getByRole("link", { name });
 
-await step(page, "who has the right key signs in, and others do not", async () => {
+await step(page, "sign-in succeeds only with the correct secret key", async () => {
   await page.goto(address);
   await page.getByLabel("Access key").fill(root.access_key);
   await page.getByLabel("Secret key").fill("wrong-secret");
@@ -152,11 +152,11 @@ await step(page, "who has the right key signs in, and others do not", async () =
   assert(!kept.includes(root.secret_key) && kept.includes('"cookie":""'), kept);
 });
 
-await step(page, "a bucket is made, and files that are chosen are in it", async () => {
-  await page.getByRole("button", { name: "New bucket" }).click();
-  await page.getByLabel("Name").fill("photos");
-  await page.getByRole("button", { name: "Create" }).click();
-  await page.getByText("Nothing here yet").waitFor();
+await step(page, "a bucket is created, and selected files are uploaded to it", async () => {
+  await page.getByRole("button", { name: "Create bucket" }).click();
+  await page.getByLabel("Bucket name").fill("photos");
+  await page.getByRole("button", { name: "Create", exact: true }).click();
+  await page.getByText("No objects yet").waitFor();
   const file = (name, text, mimeType = "text/plain") => ({ name, mimeType, buffer: Buffer.from(text) });
   const svg = '<svg xmlns="http://www.w3.org/2000/svg" width="300" height="160"><rect width="300" height="160" fill="#7cc9b3"/></svg>';
   await page.locator("input[type=file]").first().setInputFiles([
@@ -169,10 +169,10 @@ await step(page, "a bucket is made, and files that are chosen are in it", async 
   await page.getByRole("region", { name: "Uploads" }).getByRole("button", { name: "Close" }).click();
 });
 
-await step(page, "what is there already is replaced only if somebody says so", async () => {
+await step(page, "an existing object is replaced only after confirmation", async () => {
   const again = { name: "a b+ü&.txt", mimeType: "text/plain", buffer: Buffer.from("hello again") };
   await page.locator("input[type=file]").first().setInputFiles([again]);
-  await page.getByText("is there already").waitFor();
+  await page.getByText("Already exists").waitFor();
   await page.getByRole("button", { name: "Replace" }).click();
   await page.getByText("1 file uploaded").waitFor();
   await main.getByRole("link", { name: "a b+ü&.txt" }).click();
@@ -180,7 +180,7 @@ await step(page, "what is there already is replaced only if somebody says so", a
   await page.getByRole("region", { name: "Uploads" }).getByRole("button", { name: "Close" }).click();
 });
 
-await step(page, "text of users stays text, and pictures are shown", async () => {
+await step(page, "user content is not rendered as markup, and images are previewed", async () => {
   await main.getByRole("link", { name: "<img src=x" }).click();
   await page.locator("pre.preview", { hasText: "<script>alert(1)</script>" }).waitFor();
   await main.getByRole("link", { name: "green.svg" }).click();
@@ -189,7 +189,7 @@ await step(page, "text of users stays text, and pictures are shown", async () =>
   await picture(page, "object");
 });
 
-await step(page, "a file is downloaded, and a link to it works for everybody", async () => {
+await step(page, "a file is downloaded, and its presigned URL works without credentials", async () => {
   const [download] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: "Download" }).click()]);
   assert.equal(download.suggestedFilename(), "green.svg");
   await page.getByRole("button", { name: "Share" }).click();
@@ -199,7 +199,7 @@ await step(page, "a file is downloaded, and a link to it works for everybody", a
   await page.keyboard.press("Escape");
 });
 
-await step(page, "a large file arrives in parts, byte for byte", async () => {
+await step(page, "a multipart upload stores a large file intact", async () => {
   const path = `${scratch}/large.bin`;
   const bytes = Buffer.alloc(40 << 20);
   for (let at = 0; at < bytes.length; at += 4096) bytes.writeUInt32LE(at, at);
@@ -212,15 +212,15 @@ await step(page, "a large file arrives in parts, byte for byte", async () => {
 });
 
 await step(page, "tags are written", async () => {
-  await page.getByLabel("Tag", { exact: true }).fill("project");
-  await page.getByLabel("Value", { exact: true }).fill("apollo 11");
+  await page.getByLabel("Tag key", { exact: true }).fill("project");
+  await page.getByLabel("Tag value", { exact: true }).fill("apollo 11");
   await page.getByRole("button", { name: "Add" }).click();
-  await page.getByRole("button", { name: "Remove project" }).waitFor();
+  await page.getByRole("button", { name: "Remove tag project" }).waitFor();
 });
 
-await step(page, "with versioning, what was deleted or replaced comes back", async () => {
+await step(page, "with versioning, a deleted object can be restored", async () => {
   await page.goto(`${address}/#/buckets/photos/?show=settings`);
-  await page.getByRole("switch", { name: "Keep older versions" }).click();
+  await page.getByRole("switch", { name: "Enable versioning" }).click();
   await page.waitForFunction(() => document.querySelector("input[role=switch]:checked:not(:disabled)"));
   await isAccessible(page, "settings");
   await picture(page, "settings");
@@ -229,13 +229,13 @@ await step(page, "with versioning, what was deleted or replaced comes back", asy
   await page.getByRole("button", { name: "Delete" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Delete" }).click();
   await main.getByRole("link", { name: "green.svg" }).waitFor({ state: "detached" });
-  await page.getByRole("switch", { name: "Deleted" }).click();
+  await page.getByRole("switch", { name: "Show deleted" }).click();
   await page.getByRole("button", { name: "Restore" }).click();
-  await page.getByRole("switch", { name: "Deleted" }).click();
+  await page.getByRole("switch", { name: "Show deleted" }).click();
   await main.getByRole("link", { name: "green.svg" }).waitFor();
 });
 
-await step(page, "a bucket is opened to everybody and closed again", async () => {
+await step(page, "a bucket is made public and then private again", async () => {
   const url = `${read("ready").s3}/photos/green.svg`;
   assert.equal((await fetch(url)).status, 403);
   await page.goto(`${address}/#/buckets/photos/?show=settings`);
@@ -280,16 +280,16 @@ await step(page, "a world-writable bucket has a Public badge in its settings and
   await page.getByText("This bucket is not public").waitFor();
 });
 
-await step(page, "old files go by a rule", async () => {
+await step(page, "an expiration rule is created with the form", async () => {
   await page.goto(`${address}/#/buckets/photos/?show=settings`);
-  await page.getByRole("button", { name: "Rule" }).click();
-  await page.getByLabel("For names that begin with").fill("logs/");
+  await page.getByRole("button", { name: "Create rule" }).click();
+  await page.getByRole("dialog").getByLabel("Prefix").fill("logs/");
   await page.getByLabel("Delete objects after").fill("30");
-  await page.getByRole("button", { name: "Add" }).click();
+  await page.getByRole("button", { name: "Create", exact: true }).click();
   await page.getByText('With prefix "logs/": objects are deleted after 30 days.').waitFor();
 });
 
-const rulesEditor = page.getByLabel("The same as JSON");
+const rulesEditor = page.getByLabel("Lifecycle configuration (JSON)");
 const rules = page.locator(".rules li");
 const oneRule = (fields) => JSON.stringify({ Rules: [{ ID: "r", Status: "Enabled", Expiration: { Days: 400 }, ...fields }] });
 
@@ -332,10 +332,10 @@ await step(page, "the summary of a lifecycle rule names all its filters", async 
 await step(page, "a lifecycle rule for the whole bucket is saved only after a confirmation", async () => {
   const confirmation = page.getByRole("dialog", { name: "Apply to the whole bucket?" });
   const addRule = async (prefix) => {
-    await page.getByRole("button", { name: "Rule", exact: true }).click();
-    await page.getByLabel("For names that begin with").fill(prefix);
+    await page.getByRole("button", { name: "Create rule", exact: true }).click();
+    await page.getByRole("dialog").getByLabel("Prefix").fill(prefix);
     await page.getByLabel("Delete objects after").fill("500");
-    await page.getByRole("button", { name: "Add" }).click();
+    await page.getByRole("button", { name: "Create", exact: true }).click();
   };
   await addRule("");
   await confirmation.getByText("Whole bucket: objects are deleted after 500 days.").waitFor();
@@ -353,36 +353,36 @@ await step(page, "a lifecycle rule for the whole bucket is saved only after a co
   await rules.getByText('With prefix "tmp/"').waitFor();
   await page.getByRole("button", { name: "Delete all" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Delete" }).click();
-  await page.getByText("Everything stays until somebody deletes it").waitFor();
+  await page.getByText("No lifecycle rules").waitFor();
 });
 
 await step(page, "changes of a bucket are shown as they happen, without a gap when the connection breaks", async () => {
-  // A connection that ends after its first token, and no other until the changes have happened.
+  // End the first connection after its first token, and block reconnects until the changes are made.
   const { value } = await (await kv("GET", "photos?watch=now")).body.getReader().read();
   let connections = 0;
   const watches = (url) => url.search.includes("watch=");
   await page.route(watches, (route) => (connections++ === 0 ? route.fulfill({ body: Buffer.from(value) }) : route.abort()));
   await page.goto(`${address}/#/buckets/photos/?show=changes`);
-  await page.getByText("connection lost").waitFor();
+  await page.getByText("Connection lost").waitFor();
   await kv("PUT", "photos/live/first", "1");
   await kv("PUT", "photos/live/first", "2");
   await kv("DELETE", "photos/live/first");
   await page.unroute(watches);
-  for (const what of ["new", "changed", "deleted"]) await main.getByRole("row", { name: `${what} live/first` }).waitFor();
-  await page.getByText("live", { exact: true }).waitFor();
+  for (const what of ["Created", "Updated", "Deleted"]) await main.getByRole("row", { name: `${what} live/first` }).waitFor();
+  await page.getByText("Live", { exact: true }).waitFor();
   await page.getByRole("button", { name: "Pause" }).click();
   await kv("PUT", "photos/other", "1");
-  await page.getByRole("button", { name: "Go on (1 new)" }).waitFor();
+  await page.getByRole("button", { name: "Resume (1 new)" }).waitFor();
   await isAccessible(page, "changes");
   await picture(page, "changes");
-  await page.getByRole("button", { name: "Go on" }).click();
+  await page.getByRole("button", { name: "Resume" }).click();
   await main.getByRole("link", { name: "other" }).waitFor();
-  await page.getByLabel("Name begins with").fill("live/");
+  await page.getByLabel("Filter by prefix").fill("live/");
   await main.getByRole("link", { name: "other" }).waitFor({ state: "detached" });
   await kv("DELETE", "photos/other");
 });
 
-/** A sound of a minute, in which Chromium must ask again for what it has not read yet. */
+/** One minute of audio: long enough that seeking makes Chromium send another request. */
 function sound() {
   const [rate, bytes] = [48_000, 2 * 2 * 48_000 * 60];
   const head = Buffer.alloc(44);
@@ -401,14 +401,14 @@ function sound() {
   return Buffer.concat([head, Buffer.alloc(bytes)]);
 }
 
-await step(page, "a film goes on where it was when its link has ended", async () => {
+await step(page, "playback resumes at the same position after the presigned URL expires", async () => {
   await kv("PUT", "photos/sound.wav", sound());
   await page.goto(`${address}/#/buckets/photos/?object=sound.wav`);
   const player = page.locator(".preview audio");
   await page.waitForFunction(() => document.querySelector(".preview audio")?.readyState > 0);
   const first = await player.getAttribute("src");
   const isFirst = (url) => url.href === first;
-  // As if 15 minutes were over.
+  // Simulate the expiry of the URL after 15 minutes.
   await page.route(isFirst, (route) => route.fulfill({ status: 403 }));
   await page.waitForTimeout(1100);
   await player.evaluate((audio) => (audio.currentTime = 50));
@@ -420,14 +420,14 @@ await step(page, "a film goes on where it was when its link has ended", async ()
   await kv("DELETE", "photos/sound.wav");
 });
 
-await step(page, "when the session is over, somebody signs in again and loses nothing", async () => {
+await step(page, "signing in again after the session ends preserves unsaved input", async () => {
   await page.goto(`${address}/#/buckets`);
-  await page.getByRole("button", { name: "New bucket" }).click();
-  await page.getByLabel("Name").fill("after-the-break");
+  await page.getByRole("button", { name: "Create bucket" }).click();
+  await page.getByLabel("Bucket name").fill("after-the-break");
   await page.context().clearCookies();
-  await page.getByRole("button", { name: "Create" }).click();
+  await page.getByRole("button", { name: "Create", exact: true }).click();
   const again = page.getByRole("dialog", { name: "Sign in again" });
-  await again.getByText("Your session is over").waitFor();
+  await again.getByText("Your session has ended").waitFor();
   await isAccessible(page, "sign in again");
   await picture(page, "again");
   assert.equal(await again.getByLabel("Access key").inputValue(), root.access_key);
@@ -437,20 +437,20 @@ await step(page, "when the session is over, somebody signs in again and loses no
   await page.getByRole("heading", { name: "after-the-break" }).waitFor();
 });
 
-await step(page, "a limit is set to the byte, shown as it was written, and removed", async () => {
+await step(page, "a quota is set, displayed without rounding, and removed", async () => {
   const limit = async (size, objects = "") => {
-    await page.getByRole("button", { name: "Limit of photos", exact: true }).click();
-    await page.getByRole("textbox", { name: /^Size/ }).fill(size);
-    await page.getByRole("spinbutton", { name: /^Objects/ }).fill(objects);
+    await page.getByRole("button", { name: "Edit quota for photos", exact: true }).click();
+    await page.getByRole("textbox", { name: /^Maximum size/ }).fill(size);
+    await page.getByRole("spinbutton", { name: /^Maximum objects/ }).fill(objects);
     await page.getByRole("button", { name: "Save" }).click();
   };
   const known = () => ask(page, "GET", "/admin/v1/quotas/buckets/photos");
   await link("Usage").click();
   await limit("");
-  await page.getByText("Say a size, a number of objects, or both").waitFor();
-  await page.getByRole("textbox", { name: /^Size/ }).fill("much");
+  await page.getByText("Enter a size, a number of objects, or both").waitFor();
+  await page.getByRole("textbox", { name: /^Maximum size/ }).fill("much");
   await page.getByRole("button", { name: "Save" }).click();
-  await page.getByText("Write the size as").waitFor();
+  await page.getByText("Invalid size").waitFor();
   await page.getByRole("button", { name: "Cancel" }).click();
   for (const [size, bytes, shown] of [
     ["1500 MB", 1_500_000_000, "1500 MB"],
@@ -462,28 +462,28 @@ await step(page, "a limit is set to the byte, shown as it was written, and remov
     assert.equal((await known()).limit_bytes, bytes);
     await page.waitForFunction(() => document.querySelectorAll(".bar").length > 0);
     await page.reload();
-    await page.getByRole("button", { name: "Limit of photos", exact: true }).click();
-    assert.equal(await page.getByRole("textbox", { name: /^Size/ }).inputValue(), shown);
+    await page.getByRole("button", { name: "Edit quota for photos", exact: true }).click();
+    assert.equal(await page.getByRole("textbox", { name: /^Maximum size/ }).inputValue(), shown);
     await page.getByRole("button", { name: "Cancel" }).click();
   }
-  await page.getByRole("button", { name: "Limit of photos", exact: true }).click();
+  await page.getByRole("button", { name: "Edit quota for photos", exact: true }).click();
   await isAccessible(page, "limit");
-  await page.getByRole("button", { name: "Remove the limit" }).click();
-  await page.getByText("photos has no limit any more").waitFor();
+  await page.getByRole("button", { name: "Remove quota" }).click();
+  await page.getByText('Removed the quota for "photos"').waitFor();
   assert.equal((await known()).limit_bytes, undefined);
 });
 
 let bob;
-await step(page, "a user gets a key that may only read", async () => {
+await step(page, "a read-only user is created with an access key", async () => {
   await link("Users").click();
-  await page.getByText("Only root so far").waitFor();
-  await page.getByRole("button", { name: "New user" }).click();
-  await page.getByLabel("Name").fill("bob");
-  assert.equal(await page.getByRole("group", { name: "May do" }).getByRole("checkbox", { checked: true }).count(), 0);
+  await page.getByText("No users yet").waitFor();
+  await page.getByRole("button", { name: "Create user" }).click();
+  await page.getByLabel("User name").fill("bob");
+  assert.equal(await page.getByRole("group", { name: "Permissions" }).getByRole("checkbox", { checked: true }).count(), 0);
   await page.getByRole("checkbox", { name: /^readonly/ }).check();
   await isAccessible(page, "new user");
-  await page.getByRole("button", { name: "Create" }).click();
-  const shown = await page.getByRole("dialog", { name: "A new access key" }).locator("pre").innerText();
+  await page.getByRole("button", { name: "Create", exact: true }).click();
+  const shown = await page.getByRole("dialog", { name: "Retrieve access key" }).locator("pre").innerText();
   const [, access_key, secret_key] = /KEY_ID=(\S+)\n.*KEY=(\S+)/.exec(shown);
   bob = { access_key, secret_key };
   await page.getByRole("button", { name: "Done" }).click();
@@ -492,18 +492,18 @@ await step(page, "a user gets a key that may only read", async () => {
   await picture(page, "users");
 });
 
-await step(page, "who may read an object is answered, with the reason", async () => {
+await step(page, "the access check shows who can read an object, and why", async () => {
   await page.goto(`${address}/#/policies?show=who&resource=photos/green.svg`);
   const line = page.getByRole("row", { name: /bob/ });
-  await line.getByText("yes").waitFor();
+  await line.getByText("Allowed", { exact: true }).waitFor();
   await line.getByText("readonly").waitFor();
-  await page.getByRole("row", { name: /Everybody/ }).getByText("no", { exact: true }).waitFor();
+  await page.getByRole("row", { name: /Anonymous users/ }).getByText("Denied", { exact: true }).waitFor();
   await isAccessible(page, "who may");
   await picture(page, "who");
 });
 
 const other = await open({ colorScheme: "dark", viewport: { width: 320, height: 640 } });
-await step(other, "who may only read is offered nothing else, also on a phone in the dark", async () => {
+await step(other, "a read-only user sees no write actions, on a phone in dark mode", async () => {
   await signIn(other, bob);
   await other.getByRole("button", { name: "Menu" }).click();
   const pages = other.getByRole("navigation", { name: "Pages" });
@@ -518,11 +518,11 @@ await step(other, "who may only read is offered nothing else, also on a phone in
 });
 
 const writer = await open();
-await step(writer, "who may only write adds files, and is shown none", async () => {
+await step(writer, "a write-only user can upload files but not list them", async () => {
   await signIn(writer, await user(page, "camera", "writeonly"));
-  await writer.getByLabel("Name of the bucket").fill("photos");
+  await writer.getByLabel("Bucket name").fill("photos");
   await writer.getByRole("button", { name: "Open" }).click();
-  await writer.getByText("You may add files").waitFor();
+  await writer.getByText("You can upload objects but not list them").waitFor();
   const large = { name: "film.bin", mimeType: "", buffer: Buffer.alloc(17 << 20, 7) };
   await writer.locator("input[type=file]").first().setInputFiles([{ ...large, name: "small.bin", buffer: Buffer.from("7") }, large]);
   await writer.getByText("2 files uploaded").waitFor({ timeout: 30_000 });
@@ -534,7 +534,7 @@ await step(writer, "who may only write adds files, and is shown none", async () 
 await writer.context().close();
 
 const alice = await open();
-await step(alice, "who manages a tenant with bucket names of its own is offered that, and its links work", async () => {
+await step(alice, "the administrator of a tenant with its own namespace can manage it and share objects", async () => {
   await ask(page, "POST", "/admin/v1/tenants", { name: "acme", own_names: true });
   await ask(page, "PUT", "/admin/v1/policies/everywhere", {
     Version: "2012-10-17",
@@ -544,10 +544,10 @@ await step(alice, "who manages a tenant with bucket names of its own is offered 
   const inside = alice.getByRole("main");
   const pages = alice.getByRole("navigation", { name: "Pages" });
   assert.deepEqual(await pages.getByRole("listitem").allInnerTexts(), ["Buckets", "Users", "Policies", "Usage", "Audit", "Connect"]);
-  await alice.getByRole("button", { name: "New bucket" }).click();
-  await alice.getByLabel("Name").fill("photos");
-  await alice.getByRole("button", { name: "Create" }).click();
-  await alice.getByText("Nothing here yet").waitFor();
+  await alice.getByRole("button", { name: "Create bucket" }).click();
+  await alice.getByLabel("Bucket name").fill("photos");
+  await alice.getByRole("button", { name: "Create", exact: true }).click();
+  await alice.getByText("No objects yet").waitFor();
   await alice.locator("input[type=file]").first().setInputFiles([{ name: "ours.txt", mimeType: "text/plain", buffer: Buffer.from("of acme") }]);
   await inside.getByRole("link", { name: "ours.txt" }).click();
   await alice.locator("pre.preview", { hasText: "of acme" }).waitFor();
@@ -559,47 +559,47 @@ await step(alice, "who manages a tenant with bucket names of its own is offered 
 
   await pages.getByRole("link", { name: "Policies" }).click();
   await alice.getByRole("button", { name: "everywhere" }).click();
-  await alice.getByText("You can read it, and not change it").waitFor();
+  await alice.getByText("You cannot edit this policy").waitFor();
   await alice.keyboard.press("Escape");
-  await alice.getByRole("button", { name: "New policy" }).click();
-  await alice.getByLabel("Name").fill("ours");
-  await alice.getByRole("button", { name: "Create" }).click();
-  await alice.getByText("a policy of acme").waitFor();
+  await alice.getByRole("button", { name: "Create policy" }).click();
+  await alice.getByLabel("Policy name").fill("ours");
+  await alice.getByRole("button", { name: "Create", exact: true }).click();
+  await alice.getByText("Custom policy for tenant acme").waitFor();
   await isAccessible(alice, "policies");
   await picture(alice, "policies");
   await pages.getByRole("link", { name: "Users" }).click();
-  await alice.getByRole("button", { name: "New user" }).click();
-  const offered = await alice.getByRole("group", { name: "May do" }).locator("b").allInnerTexts();
+  await alice.getByRole("button", { name: "Create user" }).click();
+  const offered = await alice.getByRole("group", { name: "Permissions" }).locator("b").allInnerTexts();
   assert.deepEqual(offered, ["readonly", "readwrite", "writeonly", "tenant-admin", "everywhere", "ours"]);
   await alice.keyboard.press("Escape");
 });
 
-await step(alice, "somebody gives their own key a new secret and stays signed in", async () => {
+await step(alice, "a user who rotates their own key stays signed in", async () => {
   await alice.getByRole("main").getByRole("link", { name: "alice" }).click();
-  await alice.getByRole("button", { name: "New secret" }).click();
-  await alice.getByText("This session goes on").waitFor();
-  await alice.getByRole("dialog").getByRole("button", { name: "New secret" }).click();
-  await alice.getByText("The secret key is shown only now").waitFor();
+  await alice.getByRole("button", { name: "Rotate secret" }).click();
+  await alice.getByText("This session will continue").waitFor();
+  await alice.getByRole("dialog").getByRole("button", { name: "Rotate secret" }).click();
+  await alice.getByText("This is the only time the secret key is shown").waitFor();
   await alice.getByRole("button", { name: "Done" }).click();
-  await alice.getByRole("button", { name: "Access key", exact: true }).click();
-  await alice.getByRole("button", { name: "Create" }).click();
+  await alice.getByRole("button", { name: "Create access key", exact: true }).click();
+  await alice.getByRole("button", { name: "Create", exact: true }).click();
   await alice.getByRole("button", { name: "Done" }).click();
   assert.equal(await alice.locator(".keys li").count(), 2);
-  assert.equal(await alice.locator(".keys li", { hasText: "ends" }).count(), 0);
+  assert.equal(await alice.locator(".keys li", { hasText: "expires" }).count(), 0);
 });
 await alice.context().close();
 
 await step(other, "a session ends when its key is disabled", async () => {
   await page.goto(`${address}/#/users?user=bob&tenant=default`);
-  await page.getByRole("switch", { name: "On", exact: true }).click();
+  await page.getByRole("switch", { name: "Enabled", exact: true }).click();
   await page.waitForFunction(() => document.querySelector(".keys input:not(:checked):not(:disabled)"));
   await other.goto(`${address}/#/connect`);
-  await other.getByText("Your session is over").waitFor();
+  await other.getByText("Your session has ended").waitFor();
 });
 
-await step(page, "usage, cluster, audit and settings for clients are there", async () => {
+await step(page, "the Usage, Cluster, Audit and Connect pages load", async () => {
   for (const [name, words] of [
-    ["Usage", "Over time"],
+    ["Usage", "Usage history"],
     ["Cluster", "This server"],
     ["Audit", "CreateBucket"],
     ["Connect", "aws configure set"],
@@ -619,12 +619,12 @@ await step(page, "the audit page names the user, policy and tenant of an admin c
   await picture(page, "audit-targets");
 });
 
-await step(page, "a bucket goes with everything in it, after its name is typed", async () => {
+await step(page, "a bucket and its contents are deleted after its name is typed", async () => {
   await page.goto(`${address}/#/buckets/photos/?show=settings`);
-  await page.getByRole("button", { name: "Delete photos" }).click();
+  await page.getByRole("button", { name: "Delete bucket" }).click();
   await page.getByLabel("Type photos").fill("photos");
-  await page.getByRole("button", { name: "Delete for ever" }).click();
-  await page.getByText("photos is gone").waitFor();
+  await page.getByRole("button", { name: "Permanently delete" }).click();
+  await page.getByText('Deleted bucket "photos"').waitFor();
 });
 
 const files = readdirSync("gateway/console", { recursive: true }).filter((name) => /\.(js|css|svg|html)$/.test(name));

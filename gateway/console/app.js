@@ -1,4 +1,4 @@
-// The frame around all pages: who has signed in, where to go, what is being uploaded.
+// The application shell: sign-in, navigation and the upload panel.
 
 import { html, render, useEffect, useRef, useState } from "./vendor/htm-preact.js";
 import { goOn, readSession, signIn, signOut, whenOthersSignIn, whenSessionChanges } from "./lib/api.js";
@@ -13,7 +13,7 @@ import { Uploads } from "./lib/uploads.js";
 /** @typedef {{ route: import("./lib/route.js").Route, session: Session }} PageProps */
 
 /**
- * Pages are loaded when they are opened first. `needs`: the action without which a page is not there.
+ * Pages are loaded on first use. A page is hidden unless the session is allowed the action in `needs`.
  *
  * @type {{ name: string, words: string, icon: IconName, needs?: string, load: () => Promise<{ Page: any }> }[]}
  */
@@ -38,7 +38,7 @@ function useTheme() {
   }, [theme]);
   const turn = () => {
     const next = isDark ? "light" : "dark";
-    // Who goes back to what the system has follows the system again.
+    // Switching back to the system's theme clears the override.
     const isOwn = (next === "dark") !== system.matches;
     if (isOwn) localStorage.setItem(THEME, next);
     else localStorage.removeItem(THEME);
@@ -51,7 +51,7 @@ function Mark() {
   return html`<span class="mark"><img src="/console/icon.svg" alt="" width="24" height="24" />minikv</span>`;
 }
 
-/** @param {{ place: Place, before?: Session }} props `before`: whose session is over */
+/** @param {{ place: Place, before?: Session }} props `before`: the session that ended */
 function SignIn({ place, before }) {
   const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
@@ -70,7 +70,7 @@ function SignIn({ place, before }) {
   return html`<form onSubmit=${submit} method="post">
       <${Mark} />
       <h1>Sign in</h1>
-      ${before && html`<p class="soft" role="status">Your session is over. Sign in to go on where you were; what you have typed is still there.</p>`}
+      ${before && html`<p class="soft" role="status">Your session has ended. Sign in to continue. Your unsaved input is preserved.</p>`}
       ${place.private
         ? html`<label class="field">
               <span>Access key</span>
@@ -83,19 +83,19 @@ function SignIn({ place, before }) {
             ${error && html`<p class="refused" role="alert">${error}</p>`}
             <button class="button primary" disabled=${busy}>${busy ? "Signing in…" : "Sign in"}</button>
             <details>
-              <summary>Where is my key?</summary>
-              <p>On the server, this command shows the first one:</p>
+              <summary>Where do I find my access key?</summary>
+              <p>To display the root access key, run this command on the server:</p>
               <pre>minikv credentials show</pre>
-              <p>Others come from whoever runs the server.</p>
+              <p>For any other key, contact your administrator.</p>
             </details>`
-        : html`<p>This page came over plain http from another machine, where others could read your secret key.</p>
-            <p>Start the server with <code>--tls auto</code>, or open the console through a tunnel:</p>
+        : html`<p>Sign-in is disabled over remote HTTP connections because your secret key could be intercepted.</p>
+            <p>Start the server with <code>--tls auto</code>, or open the console through an SSH tunnel:</p>
             <pre>ssh -L 9001:localhost:9001 -L 9000:localhost:9000 ${location.hostname}</pre>`}
     </form>`;
 }
 
 /**
- * Stands before the page, which stays as it is.
+ * A modal dialog over the current page, which keeps its state.
  *
  * @param {{ place: Place, before: Session }} props
  */
@@ -103,7 +103,7 @@ function SignInAgain({ place, before }) {
   const own = useRef(/** @type {HTMLDialogElement | null} */ (null));
   useEffect(() => own.current?.showModal(), []);
   const stay = (/** @type {Event} */ event) => event.preventDefault();
-  // Chromium closes a dialog at the second Escape, whatever the page says.
+  // Chromium closes a dialog on the second Escape even if the page cancels the event.
   return html`<dialog ref=${own} class="sign-in again" aria-label="Sign in again" onCancel=${stay} onClose=${() => own.current?.showModal()}>
     <${SignIn} place=${place} before=${before} />
   </dialog>`;
@@ -137,7 +137,7 @@ function Frame({ session }) {
     document.querySelector("main")?.focus();
   };
   return html`<div class=${isOpen ? "frame open" : "frame"}>
-    <a class="skip" href="#content" onClick=${skip}>Skip to the content</a>
+    <a class="skip" href="#content" onClick=${skip}>Skip to content</a>
     <div class="top">
       <button class="quiet" aria-label="Menu" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}><${Icon} name=${isOpen ? "close" : "menu"} /></button>
       <${Mark} />
@@ -152,7 +152,7 @@ function Frame({ session }) {
       </ul>
       <footer>
         <span class="who" title=${`Access key ${session.access_key}`}>${session.root ? "root" : session.user}</span>
-        <button class="quiet" onClick=${turnTheme} aria-label=${isDark ? "Light colours" : "Dark colours"}><${Icon} name=${isDark ? "sun" : "moon"} /></button>
+        <button class="quiet" onClick=${turnTheme} aria-label=${isDark ? "Switch to light mode" : "Switch to dark mode"}><${Icon} name=${isDark ? "sun" : "moon"} /></button>
         <button class="quiet" onClick=${leave} aria-label="Sign out"><${Icon} name="leave" /></button>
         <small>minikv ${session.version}</small>
       </footer>
@@ -178,7 +178,7 @@ function App() {
       if (!next) return setEnded(true);
       const before = session.current;
       if (next.session) {
-        // What is shown is not for somebody else.
+        // Do not show the previous user's data to a different user.
         if (before && (before.user !== next.session.user || before.account !== next.session.account)) return location.reload();
         session.current = next.session;
         setEnded(false);

@@ -1,16 +1,16 @@
-// What the console asks port 9001 for, as whoever has signed in.
+// Requests to the HTTP port on behalf of the signed-in user.
 //
-// A session has two halves. The cookie is one, which no script can read. This file keeps the other, the proof, and sends it with each
-// request: a page of another origin cannot.
+// A session needs both a cookie, which scripts cannot read, and a token (the proof). This file stores the proof and sends it with each
+// request, which a page from another origin cannot do.
 
 /**
  * @typedef {object} Session
  * @property {string} access_key
  * @property {string} user
- * @property {string} account of its tenant
+ * @property {string} account of the user's tenant
  * @property {boolean} root
- * @property {number} ends seconds since 1970
- * @property {string[]} can actions on the server itself
+ * @property {number} ends Unix time in seconds
+ * @property {string[]} can the allowed server-level actions
  * @property {string} region
  * @property {string} version
  * @property {boolean} cluster
@@ -18,20 +18,20 @@
 
 /**
  * @typedef {object} Place
- * @property {string | null} s3 where the S3 port is
- * @property {boolean} private whether a secret is taken here
+ * @property {string | null} s3 the URL of the S3 endpoint
+ * @property {boolean} private whether the server accepts a secret key over this connection
  * @property {Session | null} session
- * @property {string} [proof] told once, when somebody signs in
+ * @property {string} [proof] returned only at sign-in
  */
 
 const PROOF = "minikv-proof";
 
-/** A request that was refused, or did not arrive. */
+/** A request that was rejected or did not reach the server. */
 export class Refused extends Error {
   /**
    * @param {string} code
    * @param {string} message
-   * @param {number} status 0: there was no answer
+   * @param {number} status 0 if there was no response
    */
   constructor(code, message, status) {
     super(message);
@@ -40,22 +40,22 @@ export class Refused extends Error {
   }
 }
 
-/** Codes that say that nobody is signed in any more. */
+/** Error codes that mean the session has ended. */
 const ENDED = ["SessionEnded", "InvalidAccessKeyId"];
 
 /** Whether this page has a session, as far as it knows. */
 let isIn = false;
 /** @type {(place: Place | undefined) => void} */
 let told = () => {};
-/** @type {PromiseWithResolvers<void> | undefined} what waits for somebody to sign in again */
+/** @type {PromiseWithResolvers<void> | undefined} resolved when the user signs in again */
 let pause;
 
-/** @param {(place: Place | undefined) => void} listener called when somebody has signed in; with `undefined` when the session is over */
+/** @param {(place: Place | undefined) => void} listener called after sign-in, and with `undefined` when the session ends */
 export function whenSessionChanges(listener) {
   told = listener;
 }
 
-/** What was asked for while nobody was signed in is asked again. */
+/** Retries the requests that were waiting for sign-in. */
 export function goOn() {
   pause?.resolve();
   pause = undefined;
@@ -74,7 +74,7 @@ async function signedInAgain(signal) {
 /**
  * @param {string} method
  * @param {string} path
- * @param {unknown} [body] sent as JSON; a string as it is
+ * @param {unknown} [body] sent as JSON, unless it is a string
  * @param {AbortSignal} [signal]
  * @returns {Promise<Response>}
  */
@@ -91,16 +91,16 @@ async function send(method, path, body, signal) {
     });
   } catch (error) {
     if (signal?.aborted) throw error;
-    throw new Refused("Unreachable", "The server does not answer. It may be restarting.", 0);
+    throw new Refused("Unreachable", "Cannot connect to the server. It may be restarting.", 0);
   }
   if (response.ok) return response;
   const text = await response.text();
-  const { code = "Error", message = `The server answered ${response.status}.` } = (text.startsWith("{") && JSON.parse(text).error) || {};
+  const { code = "Error", message = `The server returned HTTP ${response.status}.` } = (text.startsWith("{") && JSON.parse(text).error) || {};
   throw new Refused(code, message, response.status);
 }
 
 /**
- * Asks as whoever has signed in. When the session is over, it waits until somebody has signed in again, so nothing that was typed is lost.
+ * Sends a request as the signed-in user. If the session has ended, waits for a new sign-in and retries, so that no input is lost.
  *
  * @param {string} method
  * @param {string} path
@@ -111,12 +111,12 @@ export async function request(method, path, body, signal) {
   for (;;) {
     const proof = localStorage.getItem(PROOF);
     try {
-      // Without a proof, another tab has signed out.
+      // A missing proof means that another tab has signed out.
       if (proof || !isIn) return await send(method, path, body, signal);
     } catch (error) {
       if (!isIn || !(error instanceof Refused) || !ENDED.includes(error.code)) throw error;
     }
-    // Somebody may have signed in meanwhile.
+    // The user may have signed in again in the meantime.
     if (localStorage.getItem(PROOF) === proof) await signedInAgain(signal);
   }
 }
@@ -128,7 +128,7 @@ async function json(response) {
 }
 
 /**
- * The same, for answers that are JSON.
+ * Like `request`, but parses the response as JSON.
  *
  * @param {string} method
  * @param {string} path
@@ -170,7 +170,7 @@ export async function signOut() {
   }
 }
 
-/** @param {() => void} listener called when somebody signs in in another tab */
+/** @param {() => void} listener called after a sign-in in another tab */
 export function whenOthersSignIn(listener) {
   addEventListener("storage", ({ key, newValue }) => {
     if (key === PROOF && newValue) listener();
@@ -178,7 +178,7 @@ export function whenOthersSignIn(listener) {
 }
 
 /**
- * Puts words into a path or query, so that each stays one piece.
+ * A template tag that URL-encodes each value in a path or query.
  *
  * @param {TemplateStringsArray} strings
  * @param {...(string | number)} words

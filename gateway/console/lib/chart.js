@@ -1,15 +1,15 @@
-// What a number was over time: a picture, and the same in words for who does not see it.
+// A time series chart with a text alternative for screen readers.
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { exactTime } from "./format.js";
 
-/** @typedef {{ at: number, value: number, since?: number }} Point seconds since 1970 */
+/** @typedef {{ at: number, value: number, since?: number }} Point Times are Unix time in seconds. */
 
 const WIDTH = 600;
 const HEIGHT = 120;
 
 /**
- * The next round number, as people write them; of bytes, a round number of KiB, MiB ...
+ * Rounds up to 1, 2 or 5 times a power of ten. With `binary`, rounds in units of KiB, MiB and so on.
  *
  * @param {number} value
  * @param {boolean} binary
@@ -24,8 +24,8 @@ const hour = new Intl.DateTimeFormat("en", { hour: "2-digit", minute: "2-digit",
 const day = new Intl.DateTimeFormat("en", { day: "numeric", month: "short" });
 
 /**
- * `per`: the points count what came from `since` to `at`, and the picture shows how much that was in so many seconds. Otherwise a point
- * holds until the next one.
+ * With `per`, each point is a count from `since` to `at`, and the chart shows the rate per `per` seconds. Otherwise a point's value
+ * applies until the next point.
  *
  * @param {{ title: string, points: Point[], from: number, to: number, say: (value: number) => string, per?: number, binary?: boolean }} props
  */
@@ -35,7 +35,7 @@ export function Chart({ title, points, from, to, say, per, binary = false }) {
   const after = points.filter(({ at }) => at > from && at <= to);
   const seen = per ? after.map((one) => ({ ...one, since: Math.max(from, one.since ?? from), value: (one.value * per) / Math.max(1, one.at - (one.since ?? from)) })) : before ? [{ ...before, at: from }, ...after] : after;
   if (seen.length === 0) {
-    return html`<figure class="chart"><figcaption><b>${title}</b></figcaption><p class="soft">Nothing is known of this time yet.</p></figure>`;
+    return html`<figure class="chart"><figcaption><b>${title}</b></figcaption><p class="soft">No data for this time range.</p></figure>`;
   }
   const values = seen.map(({ value }) => value);
   const [most, last] = [Math.max(...values), values[values.length - 1]];
@@ -50,7 +50,7 @@ export function Chart({ title, points, from, to, say, per, binary = false }) {
     setNear(per ? seen.find((one) => one.at >= at && (one.since ?? at) <= at) : (seen.findLast((one) => one.at <= at) ?? seen[0]));
   };
   const tick = (/** @type {number} */ at) => (to - from > 2 * 86400 ? day : hour).format(new Date(at * 1000));
-  const words = per ? `at most ${say(most)}` : `${say(values[0])} on ${exactTime(seen[0].at * 1000)}, ${say(last)} now, at most ${say(most)}`;
+  const words = per ? `maximum ${say(most)}` : `${say(values[0])} on ${exactTime(seen[0].at * 1000)}, ${say(last)} now, maximum ${say(most)}`;
   return html`<figure class="chart">
     <figcaption>
       <b>${title}</b>

@@ -1,4 +1,4 @@
-// Numbers and times as people read them.
+// Human-readable numbers, sizes and times.
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
@@ -14,7 +14,7 @@ export function bytes(count) {
 }
 
 /**
- * Reads "10 GiB", "500 GB", "1.5g" or "0". `null`: it is none. GB are 1000³ bytes, as on the command line, and GiB and G are 1024³.
+ * Parses "10 GiB", "500 GB", "1.5g" or "0"; returns `null` if invalid. As on the command line, GB is 1000³ bytes, and GiB and G are 1024³.
  *
  * @param {string} text
  */
@@ -28,7 +28,7 @@ export function readBytes(text) {
 }
 
 /**
- * What `readBytes` reads as the same number, to the byte.
+ * Formats a size without rounding, so that `readBytes` returns the same number.
  *
  * @param {number} count
  */
@@ -67,7 +67,7 @@ const clock = new Intl.DateTimeFormat("en", { hour: "2-digit", minute: "2-digit"
 const exact = new Intl.DateTimeFormat("en", { dateStyle: "medium", timeStyle: "medium", hourCycle: "h23" });
 
 /**
- * Short: today by its time, other days by their date.
+ * A short timestamp: the time for today, otherwise the date.
  *
  * @param {string | number | undefined} when
  */

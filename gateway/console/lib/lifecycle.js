@@ -80,9 +80,9 @@ export async function writeRules(bucket, rules) {
  */
 export function parseRules(text) {
   const document = parseJson(text);
-  if (!isObject(document) || !("Rules" in document)) throw new Error('The document has no "Rules". To delete all rules, use the button for it.');
+  if (!isObject(document) || !("Rules" in document)) throw new Error('The document has no "Rules". To delete rules, use the delete buttons in the rule list.');
   toXml("LifecycleConfiguration", CONFIGURATION, document);
-  if (document.Rules.length === 0) throw new Error('The list of "Rules" is empty. To delete all rules, use the button for it.');
+  if (document.Rules.length === 0) throw new Error('The list of "Rules" is empty. To delete rules, use the delete buttons in the rule list.');
   return document.Rules;
 }
 
@@ -134,11 +134,11 @@ export function summary(rule) {
   const actions = [];
   const { Expiration: current, NoncurrentVersionExpiration: older, AbortIncompleteMultipartUpload: uploads } = rule;
   if (current?.Days) actions.push(`objects are deleted after ${count(current.Days, "day")}`);
-  if (current?.Date) actions.push(`objects are deleted from ${current.Date.slice(0, 10)} on`);
+  if (current?.Date) actions.push(`objects are deleted starting on ${current.Date.slice(0, 10)}`);
   if (current?.ExpiredObjectDeleteMarker) actions.push("expired delete markers are removed");
   const kept = older?.NewerNoncurrentVersions ? ` (except the newest ${older.NewerNoncurrentVersions})` : "";
-  if (older?.NoncurrentDays) actions.push(`older versions${kept} are deleted after ${count(older.NoncurrentDays, "day")}`);
-  if (uploads?.DaysAfterInitiation) actions.push(`incomplete uploads are aborted after ${count(uploads.DaysAfterInitiation, "day")}`);
+  if (older?.NoncurrentDays) actions.push(`noncurrent versions${kept} are deleted after ${count(older.NoncurrentDays, "day")}`);
+  if (uploads?.DaysAfterInitiation) actions.push(`incomplete multipart uploads are aborted after ${count(uploads.DaysAfterInitiation, "day")}`);
   const scope = filters(rule).join(" and ");
   return `${scope ? `With ${scope}` : "Whole bucket"}: ${actions.join(", ") || "no action"}.`;
 }

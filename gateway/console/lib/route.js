@@ -1,4 +1,4 @@
-// Where the reader is: the part of the address after the #. Links, the back button and reloading work by it.
+// Routing by URL fragment, so that links, the back button and reloading work.
 //
 //   #/buckets/photos/2026/?object=a.jpg      page "buckets", rest "photos/2026/", query { object: "a.jpg" }
 
@@ -11,7 +11,7 @@ import { useEffect, useState } from "../vendor/htm-preact.js";
  * @property {Record<string, string>} query
  */
 
-/** @param {string} text typed by hand, perhaps */
+/** @param {string} text may be malformed if the user typed it */
 function plain(text) {
   try {
     return decodeURIComponent(text);
@@ -36,7 +36,7 @@ export function here() {
 /**
  * @param {string} page
  * @param {string} [rest]
- * @param {Record<string, string | undefined>} [query] what is undefined or empty is left out
+ * @param {Record<string, string | undefined>} [query] undefined and empty values are omitted
  */
 export function link(page, rest = "", query = {}) {
   const named = Object.entries(query).filter(([, value]) => value);
@@ -45,7 +45,7 @@ export function link(page, rest = "", query = {}) {
   return `#/${page}${way}${asked && `?${asked}`}`;
 }
 
-/** @param {string} address of `link` */
+/** @param {string} address as returned by `link` */
 export function go(address) {
   location.hash = address;
 }

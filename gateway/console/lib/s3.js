@@ -1,4 +1,4 @@
-// Requests to the S3 port. Port 9001 signs each, and the browser sends it by itself, so objects never pass the console's origin.
+// Requests to the S3 port. The HTTP port presigns each one and the browser sends it directly, so objects never pass through the console's origin.
 
 import { Refused, ask, path } from "./api.js";
 
@@ -8,17 +8,17 @@ import { Refused, ask, path } from "./api.js";
  * @property {string} [bucket]
  * @property {string} [key]
  * @property {Record<string, string>} [query]
- * @property {Record<string, string>} [headers] others than x-amz-… are not signed
+ * @property {Record<string, string>} [headers] only x-amz-… headers are signed
  * @property {XMLHttpRequestBodyInit} [body]
  * @property {AbortSignal} [signal]
- * @property {(sent: number) => void} [progress] of the body
+ * @property {(sent: number) => void} [progress] reports the bytes of the body sent so far
  * @property {"document" | "arraybuffer"} [as]
  */
 
 /** @type {string} */
-let address = "the S3 port";
+let address = "the S3 endpoint";
 
-/** @param {string | null} url where the S3 port is */
+/** @param {string | null} url of the S3 endpoint */
 export function setAddress(url) {
   if (url) address = url;
 }
@@ -29,7 +29,7 @@ export function s3Address() {
 
 /**
  * @param {Wanted} wanted
- * @returns {Promise<string>} the URL, which is good for some minutes
+ * @returns {Promise<string>} a presigned URL, valid for a few minutes
  */
 export async function sign({ method = "GET", bucket, key, query, headers = {}, signal }) {
   const signed = Object.entries(headers).filter(([name]) => name.startsWith("x-amz-"));
@@ -38,7 +38,7 @@ export async function sign({ method = "GET", bucket, key, query, headers = {}, s
 }
 
 /**
- * By XMLHttpRequest: fetch tells nothing of an upload's progress, and text that is parsed as XML would have to be trusted.
+ * Uses XMLHttpRequest because fetch does not report upload progress, and Trusted Types forbids parsing a string as XML.
  *
  * @param {Wanted} wanted
  * @returns {Promise<XMLHttpRequest>}
@@ -58,12 +58,12 @@ export async function s3(wanted) {
     if (progress) request.upload.onprogress = (event) => progress(event.loaded);
     request.onabort = () => reject(new DOMException("stopped", "AbortError"));
     request.onerror = () =>
-      reject(new Refused("Unreachable", `The browser does not reach ${address}, where the objects are.`, 0));
+      reject(new Refused("Unreachable", `Cannot connect to ${address}, which serves S3 requests.`, 0));
     request.onload = () => {
       if (request.status < 400) return resolve(request);
       const xml = as === "document" ? request.responseXML : null;
       const said = (/** @type {string} */ name) => xml?.querySelector(name)?.textContent || undefined;
-      const message = said("Message") ?? `${address} answered ${request.status}.`;
+      const message = said("Message") ?? `${address} returned HTTP ${request.status}.`;
       reject(new Refused(said("Code") ?? `Status${request.status}`, message, request.status));
     };
     request.onloadend = () => signal?.removeEventListener("abort", stop);
@@ -77,7 +77,7 @@ export function root(request) {
 }
 
 /**
- * The text of a child.
+ * The text of a child element.
  *
  * @param {Element} element
  * @param {string} name
@@ -95,7 +95,7 @@ function children(element, name) {
   return [...element.children].filter((child) => child.localName === name);
 }
 
-/** @param {string} name encoded as `encoding-type=url` has it: XML cannot hold every character */
+/** @param {string} name encoded by `encoding-type=url`, because XML cannot represent every character */
 function decoded(name) {
   return decodeURIComponent(name.replaceAll("+", " "));
 }
@@ -106,7 +106,7 @@ export function escaped(value) {
 }
 
 /**
- * The SHA-256 that S3 wants with documents that change many things.
+ * The SHA-256 checksum header that S3 requires for batch and configuration requests.
  *
  * @param {string} document
  */
@@ -159,14 +159,14 @@ export async function setVersioning(bucket, on) {
 
 /**
  * @typedef {object} Entry
- * @property {string} key the whole key, or the whole prefix of a folder
+ * @property {string} key the full key, or the full prefix of a folder
  * @property {boolean} folder
  * @property {number} size
  * @property {string} modified
  */
 
 /**
- * A page of a folder.
+ * Lists one page of a folder.
  *
  * @param {string} bucket
  * @param {{ prefix: string, after?: string, folders?: boolean, limit?: number, signal?: AbortSignal }} options
@@ -185,13 +185,13 @@ export async function listObjects(bucket, { prefix, after, folders = true, limit
       entries.push({ key: decoded(text(element, "Prefix")), folder: true, size: 0, modified: "" });
     } else if (element.localName === "Contents") {
       const key = decoded(text(element, "Key"));
-      // What other consoles store to show an empty folder.
+      // Skip the placeholder object that other consoles create for an empty folder.
       if (key === prefix && folders) continue;
       const size = Number(text(element, "Size"));
       entries.push({ key, folder: false, size, modified: text(element, "LastModified") });
     }
   }
-  // S3 lists objects and folders apart; people look for a name.
+  // S3 returns objects and folders separately. Show folders first.
   entries.sort((one, other) => Number(other.folder) - Number(one.folder));
   return { entries, next: text(found, "NextContinuationToken") || undefined };
 }
@@ -201,7 +201,7 @@ export async function listObjects(bucket, { prefix, after, folders = true, limit
  * @property {string} key
  * @property {string} id
  * @property {boolean} latest
- * @property {boolean} marker it says that the object was deleted
+ * @property {boolean} marker whether it is a delete marker
  * @property {number} size
  * @property {string} modified
  */
@@ -235,7 +235,7 @@ export async function listVersions(bucket, { prefix, after = {}, folders = false
 }
 
 /**
- * Headers of an object; what its owner has written with it begins with x-amz-meta-.
+ * Returns an object's headers. User-defined metadata has the prefix x-amz-meta-.
  *
  * @param {string} bucket
  * @param {string} key
@@ -271,7 +271,7 @@ export async function readText(bucket, key, version, limit) {
 /**
  * @param {string} bucket
  * @param {{ key: string, id?: string }[]} objects up to 1000
- * @returns {Promise<{ key: string, message: string }[]>} those that are still there
+ * @returns {Promise<{ key: string, message: string }[]>} the objects that could not be deleted
  */
 export async function deleteObjects(bucket, objects) {
   const version = (/** @type {string | undefined} */ id) => (id ? `<VersionId>${escaped(id)}</VersionId>` : "");
@@ -283,7 +283,7 @@ export async function deleteObjects(bucket, objects) {
 }
 
 /**
- * Makes a version the newest one again.
+ * Restores a version by copying it over the current one.
  *
  * @param {string} bucket
  * @param {string} key
@@ -317,7 +317,7 @@ export async function writeTags(bucket, key, tags) {
 }
 
 /**
- * A link with which everybody can read an object.
+ * Creates a presigned URL that lets anyone read an object.
  *
  * @param {string} bucket
  * @param {string} key
@@ -331,7 +331,7 @@ export async function shareLink(bucket, key, { seconds, version, download = fals
   return (await ask("POST", way)).url;
 }
 
-// ---- documents of a bucket ----
+// ---- bucket policy ----
 
 /**
  * @param {string} bucket
@@ -349,7 +349,7 @@ export async function readPolicy(bucket) {
 
 /**
  * @param {string} bucket
- * @param {string} policy empty: none
+ * @param {string} policy an empty string deletes the policy
  */
 export async function writePolicy(bucket, policy) {
   const query = { policy: "" };

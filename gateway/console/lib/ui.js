@@ -1,4 +1,4 @@
-// What all pages are made of.
+// Components and hooks shared by all pages.
 
 import { html, useCallback, useEffect, useRef, useState } from "../vendor/htm-preact.js";
 import { Refused } from "./api.js";
@@ -6,7 +6,7 @@ import { s3Address } from "./s3.js";
 
 /** @typedef {import("../vendor/htm-preact.js").VNode | string | number | null | undefined | false} Child */
 
-// ---- icons: lines on a grid of 20 ----
+// ---- icons: strokes on a 20 x 20 grid ----
 
 const ICONS = {
   buckets: "M3.5 6h13M4.2 6l1.2 10.5h9.2L15.8 6M7 6c0-4 6-4 6 0",
@@ -51,11 +51,11 @@ export function Icon({ name }) {
 // ---- loading ----
 
 /**
- * What a page needs, and how far it is. `reload` keeps what is shown until the new is there.
+ * Loads a page's data. `reload` keeps the current data until the new data arrives.
  *
  * @template T
  * @param {() => Promise<T>} load
- * @param {unknown[]} needs when one of them changes, it is loaded anew
+ * @param {unknown[]} needs dependencies; a change reloads the data
  * @returns {{ data: T | undefined, error: Error | undefined, reload: () => Promise<void> }}
  */
 export function useLoad(load, needs) {
@@ -67,7 +67,7 @@ export function useLoad(load, needs) {
       const data = await load();
       if (own === turn.current) setState({ data });
     } catch (error) {
-      // What was there is still worth reading.
+      // Keep showing the previous data along with the error.
       if (own === turn.current) setState(({ data }) => ({ data, error: /** @type {Error} */ (error) }));
     }
   }, needs);
@@ -82,7 +82,7 @@ export function useLoad(load, needs) {
 }
 
 /**
- * Calls again and again, while somebody looks.
+ * Polls while the tab is visible.
  *
  * @param {() => Promise<void>} call
  * @param {number} milliseconds between two calls
@@ -117,10 +117,10 @@ export function Failure({ error, retry }) {
       <p>${error.message}</p>
       ${unreachable &&
       html`<p class="soft">
-        If the server has a certificate of its own, <a href=${`${s3}/minio/health/live`} target="_blank" rel="noopener">open that address</a> once and
-        accept it. Behind a proxy, the settings <code>s3-url</code> and <code>console-url</code> say where both are.
+        If the server uses a self-signed certificate, <a href=${`${s3}/minio/health/live`} target="_blank" rel="noopener">open the S3 endpoint</a> once and
+        accept the certificate. Behind a proxy, set <code>s3-url</code> and <code>console-url</code> to the public URLs.
       </p>`}
-      ${retry && html`<button class="button" onClick=${retry}>Try again</button>`}
+      ${retry && html`<button class="button" onClick=${retry}>Retry</button>`}
     </div>
   </div>`;
 }
@@ -134,7 +134,7 @@ export function Empty({ title, icon, children }) {
   </div>`;
 }
 
-/** @param {{ title: Child, about?: Child, children?: Child }} props the children are what can be done */
+/** @param {{ title: Child, about?: Child, children?: Child }} props the children are the page's actions */
 export function Head({ title, about, children }) {
   return html`<header class="head">
     <div>
@@ -170,7 +170,7 @@ export function Notices() {
   useEffect(() => {
     show = (notice) => {
       setNotices((all) => [...all.slice(-2), notice]);
-      // Bad news stays until it is read.
+      // Errors stay until they are dismissed.
       if (!notice.bad) setTimeout(() => drop(notice.id), 5000);
     };
   }, []);
@@ -186,7 +186,7 @@ export function Notices() {
 }
 
 /**
- * Runs what a button does, tells when it fails, and keeps the button from doing it twice.
+ * Runs a button's action and reports errors. The busy flag lets the button prevent a second click.
  *
  * @returns {[boolean, (work: () => Promise<unknown>) => Promise<void>]}
  */
@@ -208,7 +208,7 @@ export function useWork() {
 // ---- dialogs ----
 
 /**
- * The browser's own dialog: it keeps the keyboard inside, and Escape closes it.
+ * A native modal dialog: it traps the focus and closes on Escape.
  *
  * @param {{ title: string, close: () => void, children?: Child, wide?: boolean }} props
  */
@@ -236,10 +236,10 @@ export function Dialog({ title, close, children, wide = false }) {
 }
 
 /**
- * Asks before something that cannot be taken back.
+ * Asks for confirmation before an irreversible action.
  *
  * @param {{ title: string, children?: Child, action: string, word?: string, close: () => void, work: () => Promise<unknown> }} props
- *   `word`: what has to be typed first
+ *   `word`: text that the user must type to confirm
  */
 export function Confirm({ title, children, action, word, close, work }) {
   const [busy, run] = useWork();
@@ -256,7 +256,7 @@ export function Confirm({ title, children, action, word, close, work }) {
       ${children}
       ${word &&
       html`<label class="field">
-        <span>Type <b class="plain">${word}</b> to go on</span>
+        <span>Type <b class="plain">${word}</b> to confirm</span>
         <input value=${typed} onInput=${(/** @type {any} */ event) => setTyped(event.target.value)} autocomplete="off" spellcheck=${false} />
       </label>`}
       <footer>
@@ -268,9 +268,9 @@ export function Confirm({ title, children, action, word, close, work }) {
 }
 
 /**
- * A dialog with fields. `send` gets their values by name.
+ * A dialog with a form. `send` receives the field values by name.
  *
- * @param {{ title: string, action: string, close: () => void, send: (fields: Record<string, string>) => Promise<unknown>, children?: Child, wide?: boolean, aside?: Child }} props `aside`: another button
+ * @param {{ title: string, action: string, close: () => void, send: (fields: Record<string, string>) => Promise<unknown>, children?: Child, wide?: boolean, aside?: Child }} props `aside`: a secondary button
  */
 export function Form({ title, action, close, send, children, wide, aside }) {
   const [busy, setBusy] = useState(false);
@@ -309,7 +309,7 @@ export function Field({ label, hint, children }) {
   </label>`;
 }
 
-// ---- small things ----
+// ---- small components ----
 
 /** @param {{ text: string, label?: string }} props */
 export function Copy({ text, label }) {
@@ -320,7 +320,7 @@ export function Copy({ text, label }) {
       setDone(true);
       setTimeout(() => setDone(false), 1500);
     } catch {
-      tellError(new Error("The browser does not let this page copy. Select the text, and copy it yourself."));
+      tellError(new Error("Cannot access the clipboard. Select the text and copy it manually."));
     }
   };
   return html`<button type="button" class=${label ? "button" : "quiet"} onClick=${copy} aria-label=${label ? undefined : "Copy"}>
@@ -364,7 +364,7 @@ export function Switch({ on, label, change, disabled = false }) {
 }
 
 /**
- * @param {{ label: string, tabs: [string, string][], open: string, choose: (name: string) => void }} props name and words of each
+ * @param {{ label: string, tabs: [string, string][], open: string, choose: (name: string) => void }} props each tab is a name and a label
  */
 export function Tabs({ label, tabs, open, choose }) {
   const move = (/** @type {KeyboardEvent} */ event) => {

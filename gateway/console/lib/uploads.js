@@ -1,9 +1,9 @@
-// Uploads go on while the reader is on other pages.
+// The upload queue. Uploads continue while the user visits other pages.
 //
 //   up to 16 MiB     one PUT
-//   longer           parts of 16 MiB or more, put together at the end
+//   larger           a multipart upload with parts of at least 16 MiB
 //
-// Four requests run at a time, whatever they belong to. One that fails on its way is sent again, so a server may restart meanwhile.
+// At most four requests run at a time across all files. Transient failures are retried, so uploads survive a server restart.
 
 import { html, useEffect, useState } from "../vendor/htm-preact.js";
 import { Refused } from "./api.js";
@@ -19,15 +19,15 @@ import { Icon } from "./ui.js";
  * @property {string} key
  * @property {number} sent
  * @property {"waiting" | "sending" | "done" | "exists" | "failed"} state
- * @property {string} why it failed
- * @property {boolean} replace what is there
+ * @property {string} why the error message
+ * @property {boolean} replace whether to overwrite an existing object
  * @property {AbortController} control
  */
 
 const PART = 16 << 20;
 const MOST_PARTS = 10000;
 const AT_ONCE = 4;
-/** Seconds before each further try. */
+/** Seconds to wait before each retry. */
 const WAITS = [1, 2, 4, 8, 15, 30];
 
 /** @type {Upload[]} */
@@ -39,7 +39,7 @@ const watchers = new Set();
 const arrivals = new Set();
 
 let timer = 0;
-/** Draws at most ten times a second. */
+/** Renders at most ten times a second. */
 function changed() {
   timer ||= setTimeout(() => {
     timer = 0;
@@ -48,8 +48,8 @@ function changed() {
 }
 
 /**
- * @param {(bucket: string, key: string) => void} listener called for each object that has arrived
- * @returns {() => void} ends it
+ * @param {(bucket: string, key: string) => void} listener called for each uploaded object
+ * @returns {() => void} unsubscribes
  */
 export function whenUploaded(listener) {
   arrivals.add(listener);
@@ -79,7 +79,7 @@ async function inTurn(work) {
 }
 
 /**
- * Sends a request again while the fault may pass.
+ * Sends a request, and retries it after transient errors.
  *
  * @param {import("./s3.js").Wanted} wanted
  */
@@ -127,9 +127,9 @@ async function sendParts(upload) {
   const { file, bucket, key, control } = upload;
   const { signal } = control;
   if (!upload.replace) {
-    // Asked before gigabytes are on their way, and once more at the end.
+    // Check for an existing object before sending gigabytes. Completing the upload checks again.
     const found = await listObjects(bucket, { prefix: key, folders: false, limit: 1, signal }).catch((error) => {
-      // Who may only write learns it at the end.
+      // A write-only user cannot list, and sees the conflict on completion.
       if (error instanceof Refused && error.status === 403) return { entries: [] };
       throw error;
     });
@@ -169,7 +169,7 @@ async function sendParts(upload) {
   } catch (error) {
     control.abort();
     s3({ method: "DELETE", bucket, key, query: { uploadId: id } }).catch(() => {
-      // The server removes what is left of it after some days.
+      // The server removes incomplete uploads after a few days.
     });
     throw error;
   }
@@ -193,7 +193,7 @@ async function run(upload) {
   start();
 }
 
-/** As many files as there are requests at a time: the browser need not open thousands. */
+/** Starts no more files than concurrent requests, so that the browser does not open thousands of files. */
 function start() {
   const sending = uploads.filter(({ state }) => state === "sending").length;
   const waiting = uploads.filter(({ state }) => state === "waiting");
@@ -216,7 +216,7 @@ export function upload(bucket, files) {
     replace: false,
     control: new AbortController(),
   }));
-  // What is done from earlier is no news any more.
+  // Clear the list if all earlier uploads have completed.
   const isOver = uploads.every(({ state }) => state === "done");
   uploads = [...(isOver ? [] : uploads), ...added];
   changed();
@@ -224,10 +224,10 @@ export function upload(bucket, files) {
 }
 
 /**
- * The files of a drop, those in folders too.
+ * Collects the dropped files, including those in folders.
  *
  * @param {DataTransfer} dropped
- * @returns {Promise<{ name: string, file: File }[]>} names with their folders
+ * @returns {Promise<{ name: string, file: File }[]>} names include the folder path
  */
 export async function droppedFiles(dropped) {
   const entries = [...dropped.items].map((item) => item.webkitGetAsEntry()).filter((entry) => entry !== null);
@@ -251,7 +251,7 @@ export async function droppedFiles(dropped) {
   return found;
 }
 
-// ---- what is seen of them ----
+// ---- upload panel ----
 
 /** @param {Upload[]} some */
 function again(some) {
@@ -277,10 +277,10 @@ function forget(some) {
 function Line({ upload }) {
   const { state, file, key, sent, why } = upload;
   const said = {
-    waiting: "waiting",
+    waiting: "Pending",
     sending: `${bytes(sent)} of ${bytes(file.size)}`,
     done: bytes(file.size),
-    exists: "is there already",
+    exists: "Already exists",
     failed: why,
   }[state];
   return html`<li>
@@ -290,14 +290,14 @@ function Line({ upload }) {
       ${state === "sending" && html`<progress max=${file.size || 1} value=${sent} aria-label=${key}></progress>`}
     </div>
     ${state === "exists" && html`<button class="button" onClick=${() => again([upload])}>Replace</button>`}
-    ${state === "failed" && html`<button class="button" onClick=${() => again([upload])}>Try again</button>`}
+    ${state === "failed" && html`<button class="button" onClick=${() => again([upload])}>Retry</button>`}
     ${state === "done"
       ? html`<${Icon} name="check" />`
       : html`<button class="quiet" aria-label=${`Cancel ${key}`} onClick=${() => forget([upload])}><${Icon} name="close" /></button>`}
   </li>`;
 }
 
-/** Lines that are drawn: those that need somebody first. */
+/** The maximum number of rows shown. Uploads that need attention come first. */
 const SHOWN = 100;
 const ORDER = ["exists", "failed", "sending", "waiting", "done"];
 
@@ -320,7 +320,7 @@ export function Uploads() {
   const open = of("waiting").length + of("sending").length;
   const [all, sent] = [uploads.reduce((sum, { file }) => sum + file.size, 0), uploads.reduce((sum, one) => sum + one.sent, 0)];
   const exist = of("exists");
-  const title = open ? `Uploading ${counted(open, "file")}` : exist.length || of("failed").length ? "Uploads need you" : `${counted(uploads.length, "file")} uploaded`;
+  const title = open ? `Uploading ${counted(open, "file")}` : exist.length || of("failed").length ? "Uploads need attention" : `${counted(uploads.length, "file")} uploaded`;
   const sorted = [...uploads].sort((one, other) => ORDER.indexOf(one.state) - ORDER.indexOf(other.state));
   return html`<section class="uploads" aria-label="Uploads">
     <header>

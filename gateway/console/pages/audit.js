@@ -1,4 +1,4 @@
-// Who changed what, and who was refused, as it happens.
+// A live view of the audit trail: changes and denied requests.
 
 import { html, useCallback, useEffect, useRef, useState } from "../vendor/htm-preact.js";
 import { ask } from "../lib/api.js";
@@ -6,12 +6,12 @@ import { exactTime } from "../lib/format.js";
 import { go, link } from "../lib/route.js";
 import { Empty, Failure, Head, Icon, Loading, Tag, useRepeat } from "../lib/ui.js";
 
-/** Records that stay on the page. */
+/** The maximum number of records kept on the page. */
 const MOST = 500;
 
 /** @param {any} record */
 function who({ userIdentity: of = {} }) {
-  return of.userName ?? (of.type === "Root" ? "root" : of.accessKeyId) ?? "somebody without a key";
+  return of.userName ?? (of.type === "Root" ? "root" : of.accessKeyId) ?? "Anonymous";
 }
 
 /** The request parameters that name the target of an admin call, and their labels. */
@@ -33,14 +33,14 @@ function what({ requestParameters: on = {} }) {
 }
 
 /**
- * What the console itself does is told in words.
+ * The label of a record's action. The console's own routes get readable names.
  *
  * @param {any} record
  */
 function did({ eventName: name }) {
-  if (name === "POST /console/v1/session") return "signed in";
-  if (name === "DELETE /console/v1/session") return "signed out";
-  return name.replace(/^POST \/console\/v1\/links\//, "shared a link to ");
+  if (name === "POST /console/v1/session") return "Sign in";
+  if (name === "DELETE /console/v1/session") return "Sign out";
+  return name.replace(/^POST \/console\/v1\/links\//, "Create presigned URL for ");
 }
 
 /** @param {any} record */
@@ -100,22 +100,22 @@ export function Page({ route }) {
   };
   const field = (/** @type {string} */ name, /** @type {string} */ words) =>
     html`<input name=${name} aria-label=${words} placeholder=${words} defaultValue=${query[name] ?? ""} autocomplete="off" spellcheck=${false} />`;
-  return html`<${Head} title="Audit" about="Changes and refusals, newest first. A * at the end of a word stands for anything.">
-      <button class="button" aria-pressed=${isPaused} onClick=${() => setPaused(!isPaused)}><${Icon} name=${isPaused ? "play" : "pause"} />${isPaused ? "Go on" : "Pause"}</button>
+  return html`<${Head} title="Audit" about="Changes and denied requests, newest first. End a filter with * to match a prefix.">
+      <button class="button" aria-pressed=${isPaused} onClick=${() => setPaused(!isPaused)}><${Icon} name=${isPaused ? "play" : "pause"} />${isPaused ? "Resume" : "Pause"}</button>
     <//>
     <form class="tools filters" onSubmit=${send} onChange=${send} key=${asked}>
-      ${field("user", "User or key")} ${field("bucket", "Bucket")} ${field("affected", "Affected user, key or policy")} ${field("action", "Action, as Delete*")}
+      ${field("user", "User or key")} ${field("bucket", "Bucket")} ${field("affected", "Affected user, key or policy")} ${field("action", "Action, e.g. Delete*")}
       <select name="outcome" aria-label="Outcome" defaultValue=${query.outcome ?? ""}>
-        ${[["", "All"], ["ok", "Done"], ["refused", "Refused"]].map(([value, words]) => html`<option key=${value} value=${value} selected=${value === (query.outcome ?? "")}>${words}</option>`)}
+        ${[["", "All"], ["ok", "Succeeded"], ["refused", "Failed"]].map(([value, words]) => html`<option key=${value} value=${value} selected=${value === (query.outcome ?? "")}>${words}</option>`)}
       </select>
       <button class="unseen">Search</button>
     </form>
     ${error && html`<${Failure} error=${error} retry=${look} />`} ${!records && !error && html`<${Loading} />`}
-    ${records?.length === 0 && html`<${Empty} title="Nothing to see" icon="list"><p>${Object.keys(query).length ? "No record fits." : "As soon as somebody changes something, it stands here."}</p><//>`}
+    ${records?.length === 0 && html`<${Empty} title="No audit records" icon="list"><p>${Object.keys(query).length ? "No records match the filters." : "Changes appear here as they happen."}</p><//>`}
     ${records &&
     records.length > 0 &&
     html`<table class="list trail">
-      <thead><tr><th>Time</th><th>Who</th><th>Did</th><th class="wide">To</th></tr></thead>
+      <thead><tr><th>Time</th><th>User</th><th>Action</th><th class="wide">Resource</th></tr></thead>
       <tbody>${records.map((record) => html`<${Line} key=${id(record)} record=${record} />`)}</tbody>
     </table>`}`;
 }

@@ -1,4 +1,4 @@
-// All buckets; a bucket's folders are in `folder`, its settings in `settings`.
+// The bucket list. A bucket's objects are shown by `folder`, and its settings by `settings`.
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask } from "../lib/api.js";
@@ -23,7 +23,7 @@ import { Settings } from "./settings.js";
  */
 
 /**
- * Root sees those of all owners. What is stored in them is known to who may read the usage.
+ * Root sees the buckets of all owners. Sizes and object counts require permission to read usage.
  *
  * @param {import("../lib/api.js").Session} session
  * @returns {Promise<Bucket[]>}
@@ -41,17 +41,17 @@ async function load(session) {
 function Create({ close }) {
   const send = async (/** @type {Record<string, string>} */ { name }) => {
     await createBucket(name.trim());
-    tell(`${name.trim()} is there.`);
+    tell(`Created bucket "${name.trim()}".`);
     go(link("buckets", `${name.trim()}/`));
   };
-  return html`<${Form} title="New bucket" action="Create" close=${close} send=${send}>
-    <${Field} label="Name" hint="3 to 63 lower-case letters, digits, hyphens and dots">
+  return html`<${Form} title="Create bucket" action="Create" close=${close} send=${send}>
+    <${Field} label="Bucket name" hint="Use 3 to 63 lowercase letters, numbers, hyphens and periods.">
       <input name="name" required minlength="3" maxlength="63" pattern="[a-z0-9][a-z0-9.\\-]+[a-z0-9]" autofocus autocomplete="off" spellcheck=${false} autocapitalize="none" />
     <//>
   <//>`;
 }
 
-/** For those who may not list buckets. */
+/** Opens a bucket by name, for users who cannot list buckets. */
 function ByName() {
   const open = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
@@ -59,7 +59,7 @@ function ByName() {
     go(link("buckets", `${name}/`));
   };
   return html`<form class="inline" onSubmit=${open}>
-    <input name="name" aria-label="Name of the bucket" placeholder="photos" required autocomplete="off" spellcheck=${false} autocapitalize="none" />
+    <input name="name" aria-label="Bucket name" placeholder="photos" required autocomplete="off" spellcheck=${false} autocapitalize="none" />
     <button class="button primary">Open</button>
   </form>`;
 }
@@ -82,13 +82,13 @@ function Table({ buckets }) {
           html`<tr key=${name}>
             <th scope="row">
               ${name.includes("/")
-                ? html`<span class="row" title="This name is its tenant's own. Sign in with a key of that tenant to open it."><${Icon} name="buckets" /><span class="name soft">${name}</span></span>`
+                ? html`<span class="row" title="This bucket is in its tenant's own namespace. To open it, sign in with an access key of that tenant."><${Icon} name="buckets" /><span class="name soft">${name}</span></span>`
                 : html`<a class="row" href=${link("buckets", `${name}/`)}><${Icon} name="buckets" /><span class="name">${name}</span><${PublicBadge} access=${access} /></a>`}
             </th>
             ${hasOwners && html`<td class="wide soft">${owner}</td>`}
             ${hasUsage &&
             html`<td class="number wide">${usage && number(usage.objects)}</td>
-              <td class="number">${usage && bytes(usage.bytes)}<${Bar} used=${usage?.bytes ?? 0} limit=${usage?.limit_bytes} label=${`Quota of ${name}`} /></td>`}
+              <td class="number">${usage && bytes(usage.bytes)}<${Bar} used=${usage?.bytes ?? 0} limit=${usage?.limit_bytes} label=${`Quota usage for ${name}`} /></td>`}
             <td class="number wide soft" title=${exactTime(created)}>${time(created)}</td>
           </tr>`,
       )}
@@ -103,19 +103,19 @@ function Buckets({ session }) {
   const [creates, setCreates] = useState(false);
   const [wanted, setWanted] = useState("");
   const mayCreate = session.can.includes("s3:CreateBucket");
-  const create = mayCreate && html`<button class="button primary" onClick=${() => setCreates(true)}><${Icon} name="plus" />New bucket</button>`;
+  const create = mayCreate && html`<button class="button primary" onClick=${() => setCreates(true)}><${Icon} name="plus" />Create bucket</button>`;
   const found = data?.filter(({ name }) => name.includes(wanted.trim().toLowerCase()));
   return html`<${Head} title="Buckets">
-      ${data && data.length > 8 && html`<${Search} label="Find a bucket" text=${wanted} change=${setWanted} />`} ${data?.length !== 0 && create}
+      ${data && data.length > 8 && html`<${Search} label="Find buckets by name" text=${wanted} change=${setWanted} />`} ${data?.length !== 0 && create}
     <//>
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
     ${data?.length === 0 &&
     html`<${Empty} title=${mayList ? "No buckets yet" : "Open a bucket"} icon="buckets">
-      <p>${!mayList ? "You may not see which buckets there are. Say which one you want to open." : mayCreate ? "A bucket holds files, as a drive does. Make the first one." : "Nobody has let you into a bucket. Ask whoever runs this server."}</p>
+      <p>${!mayList ? "You do not have permission to list buckets. Enter the name of the bucket to open." : mayCreate ? "Buckets are containers for objects. Create one to get started." : "You do not have access to any buckets. Contact your administrator."}</p>
       ${mayList ? create : html`<${ByName} />`}
     <//>`}
     ${found && found.length > 0 && html`<${Table} buckets=${found} />`}
-    ${found?.length === 0 && data?.length !== 0 && html`<p class="soft">No bucket is called like that.</p>`}
+    ${found?.length === 0 && data?.length !== 0 && html`<p class="soft">No buckets match your search.</p>`}
     ${creates && html`<${Create} close=${() => setCreates(false)} />`}`;
 }
 

@@ -1,6 +1,6 @@
-// What happens to the objects of a bucket, as it happens.
+// A live view of the changes to a bucket's objects.
 //
-// The key API tells it, each change with a token. After a break this page goes on from the last token, so it misses nothing.
+// The key-value API streams each change with a token. After a disconnect, the page resumes from the last token and misses no change.
 
 import { html, useEffect, useRef, useState } from "../vendor/htm-preact.js";
 import { Refused, path, request } from "../lib/api.js";
@@ -12,13 +12,13 @@ import { Search } from "./buckets.js";
 /** @typedef {{ type: string, key?: string, revision?: string, previous?: string, token?: string, error?: { code: string, message: string } }} Line */
 /** @typedef {{ id: number, at: number, type: string, key: string, isNew: boolean }} Change */
 
-/** Changes that stay on the page. */
+/** The maximum number of changes kept on the page. */
 const MOST = 500;
-/** Milliseconds until it connects again. */
+/** Milliseconds to wait before reconnecting. */
 const WAIT = 1000;
 
 /**
- * The lines of an answer as they come.
+ * Yields the JSON lines of a response as they arrive.
  *
  * @param {Response} response
  */
@@ -36,7 +36,7 @@ async function* lines(response) {
 }
 
 /**
- * Follows a bucket for as long as the page is open.
+ * Watches a bucket for as long as the page is open.
  *
  * @param {string} bucket
  * @param {string} prefix
@@ -47,7 +47,7 @@ function useChanges(bucket, prefix, add) {
   const [state, setState] = useState(/** @type {{ state: "connecting" | "live" | "lost" | "refused", why: string, gap: boolean }} */ ({ state: "connecting", why: "", gap: false }));
   const told = useRef(add);
   told.current = add;
-  /** Where to go on, whatever is filtered. */
+  /** The position to resume from. It is kept when the filter changes. */
   const token = useRef("now");
   useEffect(() => {
     const control = new AbortController();
@@ -61,12 +61,12 @@ function useChanges(bucket, prefix, add) {
             token.current = line.token ?? token.current;
             if (line.key) told.current([line]);
           }
-          throw new Error("The server has ended the connection.");
+          throw new Error("The server closed the connection.");
         } catch (error) {
           if (control.signal.aborted) return;
           const { status = 0, message } = /** @type {Refused} */ (error);
           if (status === 410) {
-            // It was away for so long that the server has forgotten what happened since.
+            // The token has expired: the server no longer has the changes that follow it.
             token.current = "now";
             setState((now) => ({ ...now, gap: true }));
             continue;
@@ -83,7 +83,7 @@ function useChanges(bucket, prefix, add) {
   return state;
 }
 
-const WORDS = /** @type {Record<string, string>} */ ({ delete: "deleted", expire: "expired" });
+const WORDS = /** @type {Record<string, string>} */ ({ delete: "Deleted", expire: "Expired" });
 
 /** @param {{ bucket: string, prefix: string }} props */
 export function Changes({ bucket, prefix }) {
@@ -91,7 +91,7 @@ export function Changes({ bucket, prefix }) {
   const [asked, setAsked] = useState(prefix);
   const [changes, setChanges] = useState(/** @type {Change[]} */ ([]));
   const [isPaused, setPaused] = useState(false);
-  /** What came while the page was paused. */
+  /** Changes received while the page is paused. */
   const [held, setHeld] = useState(/** @type {Change[]} */ ([]));
   const last = useRef(0);
   const { state, why, gap } = useChanges(bucket, asked, (some) => {
@@ -113,29 +113,29 @@ export function Changes({ bucket, prefix }) {
     setPaused(!isPaused);
   };
   const shown = changes.filter(({ key }) => key.startsWith(wanted));
-  return html`<${Head} title=${`Changes of ${bucket}`} about="What is written and deleted from now on, newest first.">
+  return html`<${Head} title=${`Changes in ${bucket}`} about="Writes and deletes since you opened this page, newest first.">
       <a class="button" href=${link("buckets", `${bucket}/${prefix}`)}><${Icon} name="back" />Objects</a>
-      <button class="button" aria-pressed=${isPaused} onClick=${turn}><${Icon} name=${isPaused ? "play" : "pause"} />${isPaused ? `Go on${held.length ? ` (${number(held.length)} new)` : ""}` : "Pause"}</button>
+      <button class="button" aria-pressed=${isPaused} onClick=${turn}><${Icon} name=${isPaused ? "play" : "pause"} />${isPaused ? `Resume${held.length ? ` (${number(held.length)} new)` : ""}` : "Pause"}</button>
     <//>
     <div class="tools">
-      <${Search} label="Name begins with" text=${wanted} change=${setWanted} />
+      <${Search} label="Filter by prefix" text=${wanted} change=${setWanted} />
       <span role="status">
-        ${state === "live" && html`<${Tag} text=${isPaused ? "paused" : "live"} kind=${isPaused ? "" : "good"} />`}
-        ${state === "lost" && html`<${Tag} text="connection lost" kind="bad" /> <span class="soft">${why} It goes on from where it was as soon as the server answers.</span>`}
+        ${state === "live" && html`<${Tag} text=${isPaused ? "Paused" : "Live"} kind=${isPaused ? "" : "good"} />`}
+        ${state === "lost" && html`<${Tag} text="Connection lost" kind="bad" /> <span class="soft">${why} Updates will resume from the last change when the server responds.</span>`}
         ${state === "refused" && html`<span class="refused">${why}</span>`}
       </span>
     </div>
-    ${gap && html`<p class="refused" role="alert">The connection was lost for so long that some changes are missing here.</p>`}
-    ${shown.length === 0 && state !== "refused" && html`<${Empty} title="Nothing has happened yet" icon="clock"><p>As soon as somebody writes or deletes an object here, it stands on this page.</p><//>`}
+    ${gap && html`<p class="refused" role="alert">Some changes are missing because the connection was down for too long.</p>`}
+    ${shown.length === 0 && state !== "refused" && html`<${Empty} title="No changes yet" icon="clock"><p>Changes appear here when objects are written or deleted.</p><//>`}
     ${shown.length > 0 &&
     html`<table class="list trail feed">
-      <thead><tr><th>Time</th><th>What</th><th>Object</th></tr></thead>
+      <thead><tr><th>Time</th><th>Event</th><th>Object</th></tr></thead>
       <tbody>
         ${shown.map(({ id, at, type, key, isNew }) => {
           const folder = key.slice(0, key.lastIndexOf("/") + 1);
           return html`<tr key=${id}>
             <td class="soft" title=${exactTime(at)}>${exactTime(at).split(", ").pop()}</td>
-            <td><${Tag} text=${WORDS[type] ?? (isNew ? "new" : "changed")} kind=${type === "put" ? "good" : "bad"} /></td>
+            <td><${Tag} text=${WORDS[type] ?? (isNew ? "Created" : "Updated")} kind=${type === "put" ? "good" : "bad"} /></td>
             <th scope="row" class="name">${type === "put" ? html`<a href=${link("buckets", `${bucket}/${folder}`, { object: key.slice(folder.length) })}>${key}</a>` : key}</th>
           </tr>`;
         })}

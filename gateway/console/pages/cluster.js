@@ -1,4 +1,4 @@
-// The servers, as they are now: what each holds, who leads, what is on its way.
+// Live cluster status: nodes, replica placement, leaders and pending changes.
 
 import { html } from "../vendor/htm-preact.js";
 import { Refused, ask } from "../lib/api.js";
@@ -22,24 +22,24 @@ async function load() {
 /**
  * @param {Group} group
  * @param {number} node
- * @returns {[string, string]} class and words
+ * @returns {[string, string]} the CSS class and the label
  */
 function place(group, node) {
   const role = group.members[node];
   const missing = group.missing_copies[node];
-  if (group.leader === node) return ["leads", "leads"];
-  if (role === "learner") return ["comes", "is fetching it"];
-  if (missing) return ["comes", `still fetches ${counted(missing, "piece")}`];
-  if (role === "voter" || (group.placed.includes(node) && group.settled)) return ["holds", "holds a copy"];
-  return group.placed.includes(node) ? ["comes", "is to get it"] : ["", ""];
+  if (group.leader === node) return ["leads", "Leader"];
+  if (role === "learner") return ["comes", "Learner (catching up)"];
+  if (missing) return ["comes", `Fetching ${counted(missing, "missing chunk")}`];
+  if (role === "voter" || (group.placed.includes(node) && group.settled)) return ["holds", "Follower"];
+  return group.placed.includes(node) ? ["comes", "Planned replica"] : ["", ""];
 }
 
 /** @param {{ cluster: Cluster }} props */
 function Groups({ cluster }) {
   const nodes = cluster.nodes.filter(({ state }) => state !== "gone");
   return html`<section class="card">
-    <h2>Groups</h2>
-    <p class="soft">Data is split into groups. Each lies on ${cluster.copies} nodes, and one of them leads it.</p>
+    <h2>Raft groups</h2>
+    <p class="soft">Data is partitioned into Raft groups. Each group is stored on ${cluster.copies} nodes, one of which is its leader.</p>
     <div class="scroll">
       <table class="grid">
         <thead>
@@ -59,7 +59,7 @@ function Groups({ cluster }) {
         </tbody>
       </table>
     </div>
-    <p class="legend" aria-hidden="true"><i class="leads"></i>leads<i class="holds"></i>holds a copy<i class="comes"></i>on its way</p>
+    <p class="legend" aria-hidden="true"><i class="leads"></i>Leader<i class="holds"></i>Follower<i class="comes"></i>Syncing</p>
   </section>`;
 }
 
@@ -72,18 +72,18 @@ function Nodes({ cluster }) {
         const leads = cluster.groups.filter(({ leader }) => leader === node.id).length;
         return html`<li class="card" key=${node.id}>
           <h2>Node ${node.id} <${Tag} text=${node.up ? node.state : "down"} kind=${node.up ? (node.state === "active" ? "good" : "") : "bad"} /></h2>
-          <p class="soft">${node.address}${node.id === cluster.this ? " · you are here" : ""}</p>
-          <p>${counted(node.groups.length, "group")}, leads ${leads}</p>
+          <p class="soft">${node.address}${node.id === cluster.this ? " · this node" : ""}</p>
+          <p>${counted(node.groups.length, "group")}, leader of ${leads}</p>
           ${node.disk && html`<p>${bytes(node.disk.used_bytes)} used, ${bytes(node.disk.free_bytes)} free</p>`}
           ${node.disk_full && html`<p class="refused">Disk full</p>`}
           ${node.trouble && html`<p class="refused">${node.trouble}</p>`}
-          ${node.clock_error_ms && html`<p class="refused">Its clock is ${duration(Math.abs(node.clock_error_ms) / 1000)} off.</p>`}
+          ${node.clock_error_ms && html`<p class="refused">Clock skew: ${duration(Math.abs(node.clock_error_ms) / 1000)}</p>`}
         </li>`;
       })}
   </ul>`;
 }
 
-/** The name by which other machines may know this one. */
+/** The likely host name of this server as seen from other machines, or a placeholder. */
 const HOST = /^(localhost|127\.|\[)/.test(location.hostname) ? "HOST" : location.hostname;
 
 /** @param {{ status: any, alone: boolean }} props */
@@ -94,16 +94,16 @@ function Own({ status, alone }) {
   return html`<section class="card">
     <h2>This server <${Tag} text=${status.ready ? "ready" : "not ready"} kind=${status.ready ? "good" : "bad"} /></h2>
     <dl class="facts">
-      <div><dt>Runs for</dt><dd>${duration(uptime)}</dd></div>
-      <div><dt>Objects here</dt><dd>${number(objects)}</dd></div>
-      ${disk && html`<div><dt>Disk</dt><dd>${bytes(disk.free_bytes)} free of ${bytes(disk.capacity_bytes)}<${Bar} used=${used} limit=${disk.capacity_bytes} label="Disk" /></dd></div>`}
-      <div><dt>Damage</dt><dd>${damage.length === 0 ? "none found" : counted(damage.length, "item")}</dd></div>
+      <div><dt>Uptime</dt><dd>${duration(uptime)}</dd></div>
+      <div><dt>Objects on this server</dt><dd>${number(objects)}</dd></div>
+      ${disk && html`<div><dt>Disk</dt><dd>${bytes(disk.free_bytes)} free of ${bytes(disk.capacity_bytes)}<${Bar} used=${used} limit=${disk.capacity_bytes} label="Disk usage" /></dd></div>`}
+      <div><dt>Damaged data</dt><dd>${damage.length === 0 ? "None detected" : counted(damage.length, "item")}</dd></div>
     </dl>
     ${checks.filter((/** @type {any} */ check) => !check.ok).map((/** @type {any} */ check) => html`<p class="refused" key=${check.name}>${check.name}: ${check.why ?? "not ready"}</p>`)}
     ${damage.slice(0, 10).map((/** @type {string} */ line) => html`<p class="refused" key=${line}>${line}</p>`)}
     ${damage.length > 0 && html`<${Code} text="minikv repair" />`}
     ${alone &&
-    html`<p>It runs alone, with one copy of everything. With two more machines, any of the three may fail. To begin, restart it once with the address at which they reach it:</p>
+    html`<p>This is a single node with one copy of the data. A three-node cluster tolerates the loss of any one node. To add nodes, first restart this server with an address that they can reach:</p>
       <${Code} text=${`minikv server --advertise-addr ${HOST}:9002`} />`}
   </section>`;
 }
@@ -112,7 +112,7 @@ function Own({ status, alone }) {
 function summary({ nodes, groups, quorum, copies }) {
   const present = nodes.filter(({ state }) => state !== "gone");
   const down = present.filter(({ up }) => !up).length;
-  if (down === 0) return `${counted(present.length, "node")}, ${counted(copies, "copy", "copies")} of everything`;
+  if (down === 0) return `${counted(present.length, "node")}, ${counted(copies, "replica", "replicas")} per group`;
   const available = quorum && groups.every((group) => group.quorum);
   return `${down} of ${counted(present.length, "node")} down. ${available ? "The cluster is still available." : "Some or all data is unavailable."}`;
 }
@@ -128,7 +128,7 @@ export function Page(_props) {
     ${cluster &&
     html`<${Nodes} cluster=${cluster} />
       ${cluster.waiting.length > 0 &&
-      html`<section class="card"><h2>On its way</h2><ul class="rules">${cluster.waiting.map((line) => html`<li key=${line}>${line}</li>`)}</ul></section>`}
+      html`<section class="card"><h2>Pending membership changes</h2><ul class="rules">${cluster.waiting.map((line) => html`<li key=${line}>${line}</li>`)}</ul></section>`}
       <${Groups} cluster=${cluster} />`}
     ${data && html`<${Own} status=${data.status} alone=${!cluster} />`}`;
 }

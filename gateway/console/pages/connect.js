@@ -1,4 +1,4 @@
-// Settings for other clients, ready to paste.
+// Configuration snippets for S3 clients.
 
 import { html } from "../vendor/htm-preact.js";
 import { ask } from "../lib/api.js";
@@ -17,7 +17,7 @@ export function Page({ route, session }) {
   const open = clients.find(({ name }) => name === route.rest) ?? clients[0];
   const key = route.query.key || session.access_key;
   const text = open?.text.replaceAll(session.access_key, () => key);
-  return html`<${Head} title="Connect" about="What speaks S3 works here: change the endpoint, keep everything else." />
+  return html`<${Head} title="Connect" about="To use an S3 client or SDK, point it at this endpoint." />
     <dl class="facts card">
       <div><dt>Endpoint</dt><dd><code>${s3Address()}</code><${Copy} text=${s3Address()} /></dd></div>
       <div><dt>Access key</dt><dd><code>${key}</code><${Copy} text=${key} /></dd></div>
@@ -32,9 +32,9 @@ export function Page({ route, session }) {
         )}
       </nav>
       <section>
-        <p class="soft">${open.about.replaceAll("`", "")}. Put your secret key where it says <code>SECRET-KEY</code>.</p>
+        <p class="soft">${open.about.replaceAll("`", "")}. Replace <code>SECRET-KEY</code> with your secret key.</p>
         <${Code} text=${text} />
-        <p class="soft">On the server, <code>minikv client-config ${open.name}</code> prints the same with the secret in it.</p>
+        <p class="soft">On the server, <code>minikv client-config ${open.name}</code> prints this configuration with the secret key filled in.</p>
       </section>
     </div>`}`;
 }

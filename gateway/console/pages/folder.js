@@ -1,4 +1,4 @@
-// The objects of a folder, however many: a page of them is loaded when the reader comes near, and only lines in sight are drawn.
+// The object list of a folder of any size. Pages are loaded as the user scrolls, and only visible rows are rendered.
 
 import { html, useEffect, useLayoutEffect, useRef, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
@@ -12,17 +12,17 @@ import { ObjectPanel } from "./object.js";
 
 /** @typedef {import("../lib/s3.js").Entry} Entry */
 
-/** Height of a line in pixels, as in the style sheet. */
+/** Row height in pixels. Must match the style sheet. */
 const LINE = 44;
-/** Without one of these rights, the settings are empty. */
+/** The settings page is empty unless the user has at least one of these permissions. */
 const SETTINGS = ["s3:GetBucketPolicy", "s3:GetLifecycleConfiguration", "s3:GetBucketVersioning", "s3:DeleteBucket"];
-/** Lines beyond those in sight. */
+/** Extra rows rendered above and below the viewport. */
 const SPARE = 12;
 
 /**
  * @param {string} bucket
  * @param {string} prefix
- * @param {string} wanted the beginning of a name
+ * @param {string} wanted the search prefix within the folder
  */
 function useEntries(bucket, prefix, wanted) {
   const [entries, setEntries] = useState(/** @type {Entry[] | undefined} */ (undefined));
@@ -40,7 +40,7 @@ function useEntries(bucket, prefix, wanted) {
     isLoading.current = true;
     try {
       const after = anew ? undefined : next.current;
-      // The first page is short, so that it is there at once. One that is read again is as long as what the reader sees.
+      // The first page is short so that it loads quickly. A reload fetches as many entries as are already listed, up to 1,000.
       const limit = anew ? Math.min(1000, Math.max(200, seen.current)) : 1000;
       const page = await listObjects(bucket, { prefix: prefix + wanted, after, limit, signal: own.signal });
       next.current = page.next;
@@ -61,7 +61,7 @@ function useEntries(bucket, prefix, wanted) {
 }
 
 /**
- * Which lines are in sight.
+ * Returns the range of rows to render.
  *
  * @param {number} count
  * @returns {[import("../vendor/htm-preact.js").MutableRef<HTMLElement | null>, number, number]}
@@ -73,7 +73,7 @@ function useSight(count) {
   useLayoutEffect(() => {
     const look = () => {
       const above = -(own.current?.getBoundingClientRect().top ?? 0);
-      // In steps, so that most scrolling draws nothing.
+      // Move in steps of six rows, so that most scroll events cause no render.
       setFirst(Math.max(0, Math.floor(above / LINE / 6) * 6 - SPARE));
     };
     look();
@@ -93,7 +93,7 @@ function Crumbs({ bucket, prefix }) {
   const names = prefix.split("/").filter((_, at, all) => at < all.length - 1);
   const steps = [{ name: bucket, to: `${bucket}/` }];
   for (const name of names) steps.push({ name, to: `${steps[steps.length - 1].to}${name}/` });
-  return html`<nav class="crumbs" aria-label="Folders">
+  return html`<nav class="crumbs" aria-label="Breadcrumbs">
     <a href=${link("buckets")}>Buckets</a>
     ${steps.map(({ name, to }, at) =>
       at === steps.length - 1 ? html`<h1 key=${to} tabindex="-1" aria-current="page">${name || "/"}</h1>` : html`<a key=${to} href=${link("buckets", to)}>${name || "/"}</a>`,
@@ -117,7 +117,7 @@ function Line({ entry, at, bucket, prefix, open, chosen, choose }) {
   </div>`;
 }
 
-/** Arrow keys go from line to line. @param {KeyboardEvent} event */
+/** Arrow keys move the focus between rows. @param {KeyboardEvent} event */
 function moveFocus(event) {
   const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
   const list = /** @type {HTMLElement} */ (event.currentTarget);
@@ -129,7 +129,7 @@ function moveFocus(event) {
 }
 
 /**
- * Deletes objects and all that is in folders, a thousand at a time.
+ * Deletes objects and the contents of folders in batches of 1,000.
  *
  * @param {string} bucket
  * @param {Entry[]} entries
@@ -142,7 +142,7 @@ async function removeAll(bucket, entries, progress) {
     const left = await deleteObjects(bucket, some);
     count += some.length - left.length;
     progress(count);
-    if (left.length > 0) throw new Error(`${left[0].key} is still there: ${left[0].message}`);
+    if (left.length > 0) throw new Error(`Failed to delete "${left[0].key}": ${left[0].message}`);
   };
   const files = entries.filter(({ folder }) => !folder);
   for (let at = 0; at < files.length; at += 1000) await remove(files.slice(at, at + 1000));
@@ -164,14 +164,14 @@ function Remove({ bucket, entries, close, done }) {
   const work = async () => {
     try {
       const removed = await removeAll(bucket, entries, setCount);
-      tell(`${counted(removed, "object")} deleted.`);
+      tell(`Deleted ${counted(removed, "object")}.`);
     } finally {
       done();
     }
   };
   return html`<${Confirm} title=${`Delete ${what}?`} action="Delete" close=${close} work=${work}>
-    <p>${folders > 0 ? `Everything in ${folders === 1 ? "the folder" : `${folders} folders`} goes, too. ` : ""}With versioning, older versions stay and can be restored.</p>
-    ${count > 0 && html`<p role="status">${counted(count, "object")} so far</p>`}
+    <p>${folders > 0 ? `All objects in ${folders === 1 ? "the selected folder" : `the ${folders} selected folders`} will be deleted. ` : ""}Deleted objects can be restored only if versioning is enabled.</p>
+    ${count > 0 && html`<p role="status">${counted(count, "object")} deleted so far</p>`}
   <//>`;
 }
 
@@ -181,13 +181,13 @@ function NewFolder({ bucket, prefix, close }) {
     close();
     go(link("buckets", `${bucket}/${prefix}${name.replace(/^\/+|\/+$/g, "")}/`));
   };
-  return html`<${Form} title="New folder" action="Open" close=${close} send=${send}>
-    <${Field} label="Name" hint="A folder is there as soon as something is in it."><input name="name" required autofocus autocomplete="off" /><//>
+  return html`<${Form} title="Create folder" action="Open" close=${close} send=${send}>
+    <${Field} label="Folder name" hint="The folder is created when you upload the first object to it."><input name="name" required autofocus autocomplete="off" /><//>
   <//>`;
 }
 
 /**
- * What was deleted in this folder and can come back.
+ * The deleted objects in this folder that can be restored.
  *
  * @param {{ bucket: string, prefix: string, done: () => void }} props
  */
@@ -208,7 +208,7 @@ function Deleted({ bucket, prefix, done }) {
     try {
       const left = await deleteObjects(bucket, [{ key, id }]);
       if (left.length > 0) throw new Error(left[0].message);
-      tell(`${key} is back.`);
+      tell(`Restored "${key}".`);
       reload();
       done();
     } catch (failed) {
@@ -217,7 +217,7 @@ function Deleted({ bucket, prefix, done }) {
   };
   if (error) return html`<${Failure} error=${error} retry=${reload} />`;
   if (!data) return html`<${Loading} />`;
-  if (data.length === 0) return html`<${Empty} title="Nothing was deleted here"><p>What is deleted while versioning is on can be restored from this list.</p><//>`;
+  if (data.length === 0) return html`<${Empty} title="No deleted objects"><p>Objects that are deleted while versioning is enabled can be restored here.</p><//>`;
   return html`<table class="list">
     <thead><tr><th>Name</th><th class="number wide">Deleted</th><th></th></tr></thead>
     <tbody>
@@ -272,7 +272,7 @@ export function Folder({ bucket, prefix, query, session }) {
     let timer = 0;
     const stop = whenUploaded((of, key) => {
       if (of !== bucket || !key.startsWith(prefix)) return;
-      // Many arrive together.
+      // Reload once for a burst of uploads.
       timer ||= setTimeout(() => {
         timer = 0;
         reload();
@@ -306,7 +306,7 @@ export function Folder({ bucket, prefix, query, session }) {
   const address = `${bucket}/${prefix}`;
   const isAll = entries !== undefined && entries.length > 0 && chosen.size === entries.length;
   const none = entries?.length === 0 && !error;
-  // It is not said what is there, and something can be added all the same.
+  // Wait for the permissions before showing a listing error: a write-only user cannot list, but can still upload.
   const isKnown = rights.data !== undefined || rights.error !== undefined;
   const onlyWrites = mayWrite && !can.includes("s3:ListBucket");
 
@@ -315,18 +315,18 @@ export function Folder({ bucket, prefix, query, session }) {
       <${Crumbs} bucket=${bucket} prefix=${prefix} />
       <div class="actions">
         ${can.includes("s3:ListBucketVersions") &&
-        html`<${Switch} on=${showsDeleted} label="Deleted" change=${(/** @type {boolean} */ on) => go(link("buckets", address, { show: on ? "deleted" : "" }))} />`}
+        html`<${Switch} on=${showsDeleted} label="Show deleted" change=${(/** @type {boolean} */ on) => go(link("buckets", address, { show: on ? "deleted" : "" }))} />`}
         ${can.includes("s3:ListBucket") && html`<a class="button" href=${link("buckets", address, { show: "changes" })} aria-label="Changes"><${Icon} name="clock" /><span class="wide">Changes</span></a>`}
         ${SETTINGS.some((action) => can.includes(action)) && html`<a class="button" href=${link("buckets", address, { show: "settings" })} aria-label="Settings"><${Icon} name="settings" /><span class="wide">Settings</span></a>`}
-        ${mayWrite && html`<button class="button" onClick=${() => setDialog("folder")} aria-label="New folder"><${Icon} name="folder" /><span class="wide">New folder</span></button><${Choose} add=${add} />`}
+        ${mayWrite && html`<button class="button" onClick=${() => setDialog("folder")} aria-label="Create folder"><${Icon} name="folder" /><span class="wide">Create folder</span></button><${Choose} add=${add} />`}
       </div>
     </header>
     ${onlyWrites
-      ? html`<${Empty} title="You may add files, and not see what is here" icon="upload"><p>Drop files or folders anywhere on this page.</p><${Choose} add=${add} /><//>`
+      ? html`<${Empty} title="You can upload objects but not list them" icon="upload"><p>Drag and drop files or folders here to upload them.</p><${Choose} add=${add} /><//>`
       : showsDeleted
       ? html`<${Deleted} bucket=${bucket} prefix=${prefix} done=${reload} />`
       : html`<div class="tools">
-            ${(!none || wanted) && html`<${Search} label="Name begins with" text=${wanted} change=${setWanted} />`}
+            ${(!none || wanted) && html`<${Search} label="Filter by prefix" text=${wanted} change=${setWanted} />`}
             ${chosen.size > 0
               ? html`<span class="chosen" role="status">${number(chosen.size)} selected</span>
                   <button class="button danger" onClick=${() => setDialog("remove")}><${Icon} name="trash" />Delete</button>
@@ -334,25 +334,25 @@ export function Folder({ bucket, prefix, query, session }) {
               : entries && entries.length > 0 && html`<span class="soft">${counted(entries.length, "item")}${hasMore ? " and more" : ""}</span>`}
           </div>
           ${error && isKnown && html`<${Failure} error=${error} retry=${reload} />`} ${!entries && !(error && isKnown) && html`<${Loading} />`}
-          ${none && wanted && html`<p class="soft">Nothing here begins with “${wanted}”.</p>`}
+          ${none && wanted && html`<p class="soft">No objects match the prefix “${wanted}”.</p>`}
           ${none &&
           !wanted &&
-          html`<${Empty} title="Nothing here yet" icon="folder">
+          html`<${Empty} title="No objects yet" icon="folder">
             ${mayWrite
-              ? html`<p>Drop files or folders anywhere on this page.</p><${Choose} add=${add} />`
-              : html`<p>You may look into this folder, and not write to it.</p>`}
+              ? html`<p>Drag and drop files or folders here to upload them.</p><${Choose} add=${add} />`
+              : html`<p>You do not have permission to upload to this folder.</p>`}
           <//>`}
           ${entries &&
           entries.length > 0 &&
-          html`<div class="lines" role="table" aria-label=${`Objects of ${address}`} aria-rowcount=${hasMore ? -1 : entries.length + 1} onKeyDown=${moveFocus}>
+          html`<div class="lines" role="table" aria-label=${`Objects in ${address}`} aria-rowcount=${hasMore ? -1 : entries.length + 1} onKeyDown=${moveFocus}>
             <div role="row" class="titles" aria-rowindex="1">
               ${mayDelete &&
               html`<span role="columnheader" class="pick">
-                <input type="checkbox" aria-label="Select all that are shown" checked=${isAll} onChange=${() => setChosen(new Map(isAll ? [] : entries.map((one) => [one.key, one])))} />
+                <input type="checkbox" aria-label="Select all listed objects" checked=${isAll} onChange=${() => setChosen(new Map(isAll ? [] : entries.map((one) => [one.key, one])))} />
               </span>`}
               <span role="columnheader" class="first">Name</span>
               <span role="columnheader" class="number">Size</span>
-              <span role="columnheader" class="number wide">Changed</span>
+              <span role="columnheader" class="number wide">Last modified</span>
             </div>
             <div role="rowgroup" ref=${own} style=${{ height: `${entries.length * LINE}px` }}>
               ${entries
@@ -382,7 +382,7 @@ export function Folder({ bucket, prefix, query, session }) {
       close=${() => go(link("buckets", address))}
       changed=${reload}
     />`}
-    ${isOver && html`<div class="drop"><${Icon} name="upload" />Drop to upload into ${prefix || bucket}</div>`}
+    ${isOver && html`<div class="drop"><${Icon} name="upload" />Drop to upload to ${prefix || bucket}</div>`}
     ${dialog === "folder" && html`<${NewFolder} bucket=${bucket} prefix=${prefix} close=${() => setDialog("")} />`}
     ${dialog === "remove" &&
     html`<${Remove}

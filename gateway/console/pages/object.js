@@ -1,4 +1,4 @@
-// One object, beside its folder: what it looks like, what is known of it, its versions, and what can be done with it.
+// The side panel for one object: preview, properties, tags, versions and actions.
 
 import { html, useEffect, useRef, useState } from "../vendor/htm-preact.js";
 import { bytes, exactTime, time } from "../lib/format.js";
@@ -10,7 +10,7 @@ import { Code, Confirm, Dialog, Failure, Field, Icon, Loading, Switch, Tag, tell
 
 const TEXT_BYTES = 64 << 10;
 
-/** What the ending of a name says, where the type says nothing. */
+/** File extensions, for objects without a useful content type. */
 const PICTURES = /\.(png|jpe?g|gif|webp|avif|bmp|ico)$/i;
 const FILMS = /\.(mp4|m4v|webm|mov)$/i;
 const SOUNDS = /\.(mp3|m4a|ogg|opus|wav|flac)$/i;
@@ -28,7 +28,7 @@ function kindOf(key, type) {
 }
 
 /**
- * Pictures and films come from the S3 port's origin, and run nothing. Text is shown as text.
+ * Images and media load from the S3 origin and cannot run scripts. Text is never rendered as markup.
  *
  * @param {{ bucket: string, name: string, version: string | undefined, type: string, size: number }} props
  */
@@ -45,18 +45,18 @@ function Preview({ bucket, name, version, type, size }) {
   const failed = () => setBroken(true);
   if (kind === "image") return html`<div class="preview"><img src=${data} alt="" onError=${failed} /></div>`;
   if (kind === "video" || kind === "audio") return html`<div class="preview"><${Player} kind=${kind} url=${data} renew=${reload} failed=${failed} /></div>`;
-  return html`<pre class="preview" tabindex="0">${data}</pre>${size > TEXT_BYTES && html`<p class="soft">These are the first ${bytes(TEXT_BYTES)}.</p>`}`;
+  return html`<pre class="preview" tabindex="0">${data}</pre>${size > TEXT_BYTES && html`<p class="soft">Showing the first ${bytes(TEXT_BYTES)}.</p>`}`;
 }
 
 /**
- * Plays a film or a sound. The browser reads it piece by piece, and the link ends after some minutes: then another one is signed, and it
- * goes on where it was.
+ * Plays video or audio. The browser fetches it in ranges, and the presigned URL expires after a few minutes. The player then gets a
+ * new URL and resumes at the same position.
  *
  * @param {{ kind: "video" | "audio", url: string, renew: () => Promise<void>, failed: () => void }} props
  */
 function Player({ kind, url, renew, failed }) {
   const own = useRef(/** @type {HTMLMediaElement | null} */ (null));
-  /** Where it stopped. What cannot be played at all stops at the beginning of its first link. */
+  /** The position to resume at. Unplayable media fails before its metadata loads, and is not retried. */
   const stopped = useRef(/** @type {{ at: number, playing: boolean } | undefined} */ (undefined));
   const wasPlaying = useRef(false);
   const stop = () => {
@@ -72,7 +72,7 @@ function Player({ kind, url, renew, failed }) {
     if (!player || !where) return;
     player.currentTime = where.at;
     if (where.playing) player.play().catch(() => {
-      // The browser wants a click first.
+      // The browser blocks autoplay until the user clicks.
     });
   };
   return html`<${kind}
@@ -94,20 +94,20 @@ function Share({ bucket, name, version, session, close }) {
   const [seconds, setSeconds] = useState(DAY);
   const [download, setDownload] = useState(false);
   const { data, error } = useLoad(() => shareLink(bucket, name, { seconds, version, download }), [seconds, download]);
-  return html`<${Dialog} title="Share a link" close=${close}>
-    <p>Whoever has the link can read this object, and nothing else.</p>
+  return html`<${Dialog} title="Share with a presigned URL" close=${close}>
+    <p>Anyone with the URL can read this object until the URL expires. It grants no other access.</p>
     <div class="pair">
-      <${Field} label="It is good for">
+      <${Field} label="Expires in">
         <select value=${seconds} onChange=${(/** @type {any} */ event) => setSeconds(Number(event.target.value))}>
-          <option value=${3600}>an hour</option>
-          <option value=${DAY}>a day</option>
+          <option value=${3600}>1 hour</option>
+          <option value=${DAY}>1 day</option>
           <option value=${7 * DAY}>7 days</option>
         </select>
       <//>
-      <${Switch} on=${download} label="Saves the file instead of showing it" change=${setDownload} />
+      <${Switch} on=${download} label="Download as an attachment" change=${setDownload} />
     </div>
     ${error && html`<${Failure} error=${error} />`} ${data ? html`<${Code} text=${data} />` : !error && html`<${Loading} />`}
-    <p class="soft">It ends earlier if the access key ${session.access_key} is disabled.</p>
+    <p class="soft">The URL stops working if access key ${session.access_key} is disabled.</p>
   <//>`;
 }
 
@@ -136,15 +136,15 @@ function Tags({ bucket, name, mayWrite }) {
         ([tag, value]) =>
           html`<li key=${tag}>
             <span><b>${tag}</b> ${value}</span>
-            ${mayWrite && html`<button class="quiet" aria-label=${`Remove ${tag}`} disabled=${busy} onClick=${() => write(data.filter(([other]) => other !== tag))}><${Icon} name="close" /></button>`}
+            ${mayWrite && html`<button class="quiet" aria-label=${`Remove tag ${tag}`} disabled=${busy} onClick=${() => write(data.filter(([other]) => other !== tag))}><${Icon} name="close" /></button>`}
           </li>`,
       )}
     </ul>
     ${mayWrite &&
     data.length < 10 &&
     html`<form class="inline" onSubmit=${add}>
-      <input name="tag" aria-label="Tag" placeholder="Tag" required maxlength="128" autocomplete="off" />
-      <input name="value" aria-label="Value" placeholder="Value" maxlength="256" autocomplete="off" />
+      <input name="tag" aria-label="Tag key" placeholder="Key" required maxlength="128" autocomplete="off" />
+      <input name="value" aria-label="Tag value" placeholder="Value" maxlength="256" autocomplete="off" />
       <button class="button" disabled=${busy}>Add</button>
     </form>`}
   </section>`;
@@ -164,7 +164,7 @@ function Versions({ bucket, name, can, shown, show, changed }) {
   const restore = (/** @type {Version} */ version) =>
     run(async () => {
       await restoreVersion(bucket, name, version.id);
-      tell(`The version of ${time(version.modified)} is the newest again.`);
+      tell(`Restored the version from ${time(version.modified)}.`);
       show(undefined);
       await reload();
       changed();
@@ -176,7 +176,7 @@ function Versions({ bucket, name, can, shown, show, changed }) {
     await reload();
     changed();
   };
-  // A single one that was never replaced is no history.
+  // Hide the list if the object has only one version.
   if (error || !data || data.length < 2) return null;
   return html`<section>
     <h3>Versions</h3>
@@ -185,20 +185,20 @@ function Versions({ bucket, name, can, shown, show, changed }) {
         const isShown = (shown ?? data.find(({ latest }) => latest)?.id) === version.id;
         return html`<li key=${version.id} class=${isShown ? "shown" : ""}>
           <button class="row" disabled=${version.marker} onClick=${() => show(version.latest ? undefined : version.id)} title=${exactTime(version.modified)}>
-            <span>${exactTime(version.modified)}</span><small>${version.marker ? "deleted" : bytes(version.size)}${version.latest ? " · newest" : ""}</small>
+            <span>${exactTime(version.modified)}</span><small>${version.marker ? "Delete marker" : bytes(version.size)}${version.latest ? " · current version" : ""}</small>
           </button>
           ${!version.latest &&
           !version.marker &&
           can.includes("s3:PutObject") &&
           html`<button class="button" disabled=${busy} onClick=${() => restore(version)}>Restore</button>`}
           ${can.includes("s3:DeleteObjectVersion") &&
-          html`<button class="quiet" aria-label=${`Delete the version of ${exactTime(version.modified)} for ever`} onClick=${() => setDoomed(version)}><${Icon} name="trash" /></button>`}
+          html`<button class="quiet" aria-label=${`Permanently delete the version from ${exactTime(version.modified)}`} onClick=${() => setDoomed(version)}><${Icon} name="trash" /></button>`}
         </li>`;
       })}
     </ul>
     ${doomed &&
-    html`<${Confirm} title="Delete this version for ever?" action="Delete for ever" close=${() => setDoomed(undefined)} work=${remove}>
-      <p>The version of ${exactTime(doomed.modified)} cannot be restored after that.</p>
+    html`<${Confirm} title="Permanently delete this version?" action="Permanently delete" close=${() => setDoomed(undefined)} work=${remove}>
+      <p>The version from ${exactTime(doomed.modified)} will be deleted. This cannot be undone.</p>
     <//>`}
   </section>`;
 }
@@ -209,11 +209,11 @@ function Facts({ head }) {
   /** @type {[string, string | undefined][]} */
   const facts = [
     ["Size", bytes(Number(head["content-length"] ?? 0))],
-    ["Type", head["content-type"]],
-    ["Changed", head["last-modified"] && exactTime(head["last-modified"])],
+    ["Content type", head["content-type"]],
+    ["Last modified", head["last-modified"] && exactTime(head["last-modified"])],
     ["ETag", head.etag?.replaceAll('"', "")],
-    ["Encrypted", head["x-amz-server-side-encryption"]],
-    ["Locked until", head["x-amz-object-lock-retain-until-date"] && exactTime(head["x-amz-object-lock-retain-until-date"])],
+    ["Encryption", head["x-amz-server-side-encryption"]],
+    ["Retain until", head["x-amz-object-lock-retain-until-date"] && exactTime(head["x-amz-object-lock-retain-until-date"])],
     ["Expires", head["x-amz-expiration"]?.match(/expiry-date="([^"]+)"/)?.[1]],
     ...own.map(([name, value]) => /** @type {[string, string]} */ ([name.slice("x-amz-meta-".length), value])),
   ];
@@ -248,7 +248,7 @@ export function ObjectPanel({ bucket, name, can, session, close, changed }) {
     });
   const open = () =>
     run(async () => {
-      // Opened before the answer is there, a tab is not taken for an advertisement.
+      // Open the tab before awaiting the response, so that the pop-up blocker allows it.
       const tab = window.open("about:blank");
       const url = await sign({ bucket, key: name, query: of });
       if (!tab) return location.assign(url);
@@ -258,7 +258,7 @@ export function ObjectPanel({ bucket, name, can, session, close, changed }) {
   const remove = async () => {
     const left = await deleteObjects(bucket, [{ key: name }]);
     if (left.length > 0) throw new Error(left[0].message);
-    tell(`${short} is deleted.`);
+    tell(`Deleted "${short}".`);
     changed();
     close();
   };
@@ -269,7 +269,7 @@ export function ObjectPanel({ bucket, name, can, session, close, changed }) {
     </header>
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!head && !error && html`<${Loading} />`}
     ${head &&
-    html`${version && html`<p><${Tag} text="an older version" /></p>`}
+    html`${version && html`<p><${Tag} text="Noncurrent version" /></p>`}
       <${Preview} bucket=${bucket} name=${name} version=${version} type=${head["content-type"] ?? ""} size=${Number(head["content-length"] ?? 0)} />
       <div class="actions">
         <button class="button primary" onClick=${download}><${Icon} name="download" />Download</button>
@@ -279,14 +279,14 @@ export function ObjectPanel({ bucket, name, can, session, close, changed }) {
       </div>
       <${Facts} head=${head} />
       ${session.can.includes("minikv:ManageUsers") &&
-      html`<p><a href=${link("policies", "", { show: "who", resource: `${bucket}/${name}` })}>Who can read this?</a></p>`}
+      html`<p><a href=${link("policies", "", { show: "who", resource: `${bucket}/${name}` })}>Check who has access</a></p>`}
       ${can.includes("s3:GetObjectTagging") && !version && html`<${Tags} bucket=${bucket} name=${name} mayWrite=${can.includes("s3:PutObjectTagging")} />`}`}
     ${can.includes("s3:ListBucketVersions") &&
     html`<${Versions} bucket=${bucket} name=${name} can=${can} shown=${version} show=${setVersion} changed=${changed} />`}
     ${dialog === "share" && html`<${Share} bucket=${bucket} name=${name} version=${version} session=${session} close=${() => setDialog("")} />`}
     ${dialog === "remove" &&
     html`<${Confirm} title=${`Delete ${short}?`} action="Delete" close=${() => setDialog("")} work=${remove}>
-      <p>With versioning, it can be restored later. Otherwise it is gone.</p>
+      <p>If versioning is enabled, you can restore the object later. Otherwise, it is permanently deleted.</p>
     <//>`}
   </aside>`;
 }

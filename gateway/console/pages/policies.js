@@ -1,4 +1,4 @@
-// Policies, and who may do what because of them.
+// The policy list, the policy editor and the access check.
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
@@ -19,7 +19,7 @@ const EXAMPLE = `{
 }`;
 
 /**
- * Whether a session may change it: one that is for all tenants belongs to whoever manages all of them.
+ * Whether the session can edit a policy. A policy for all tenants requires permission to manage tenants.
  *
  * @param {Policy} policy
  * @param {Session} session
@@ -29,7 +29,7 @@ function mayChange(policy, session) {
 }
 
 /**
- * @param {{ policy: Policy | undefined, tenants: string[], session: Session, close: () => void, reload: () => void }} props `undefined`: a new one
+ * @param {{ policy: Policy | undefined, tenants: string[], session: Session, close: () => void, reload: () => void }} props `policy` is `undefined` for a new policy
  */
 function Editor({ policy, tenants, session, close, reload }) {
   const at = (/** @type {string} */ name, /** @type {string | undefined} */ tenant) => path`/admin/v1/policies/${name}` + (tenant ? path`?tenant=${tenant}` : "");
@@ -39,7 +39,7 @@ function Editor({ policy, tenants, session, close, reload }) {
   const [removes, setRemoves] = useState(false);
   const send = async (/** @type {Record<string, string>} */ { name, tenant, text }) => {
     await ask("PUT", policy ? at(policy.name, policy.tenant) : at(name, tenant), text);
-    tell(`The policy ${policy?.name ?? name} holds from now on.`);
+    tell(`Saved policy "${policy?.name ?? name}".`);
     reload();
     close();
   };
@@ -49,18 +49,18 @@ function Editor({ policy, tenants, session, close, reload }) {
     close();
   };
   if (removes && policy) {
-    return html`<${Confirm} title=${`Delete the policy ${policy.name}?`} action="Delete" close=${() => setRemoves(false)} work=${remove}>
-      <p>It must be taken from all users first.</p>
+    return html`<${Confirm} title=${`Delete policy "${policy.name}"?`} action="Delete" close=${() => setRemoves(false)} work=${remove}>
+      <p>You must detach the policy from all users before you can delete it.</p>
     <//>`;
   }
   if (!isOpen) {
     return html`<${Dialog} title=${policy?.name ?? ""} close=${close} wide>
-      <p class="soft">${policy?.built_in ? "It is part of the server, and stays as it is." : "You can read it, and not change it: it is for all tenants, or allows more than you may do."}</p>
+      <p class="soft">${policy?.built_in ? "Built-in policies cannot be edited." : "You cannot edit this policy because it applies to all tenants or grants permissions that you do not have."}</p>
       ${error && html`<${Failure} error=${error} />`} ${data ? html`<${Code} text=${data} />` : !error && html`<${Loading} />`}
     <//>`;
   }
   return html`<${Form}
-    title=${policy?.name ?? "New policy"}
+    title=${policy?.name ?? "Create policy"}
     action=${policy ? "Save" : "Create"}
     close=${close}
     send=${send}
@@ -68,16 +68,16 @@ function Editor({ policy, tenants, session, close, reload }) {
     wide
   >
     ${error && html`<${Failure} error=${error} />`} ${!data && !error && html`<${Loading} />`}
-    ${!policy && html`<${Field} label="Name"><input name="name" required pattern="[A-Za-z0-9_.@+\\-]+" maxlength="128" autofocus autocomplete="off" spellcheck=${false} /><//>`}
+    ${!policy && html`<${Field} label="Policy name"><input name="name" required pattern="[A-Za-z0-9_.@+\\-]+" maxlength="128" autofocus autocomplete="off" spellcheck=${false} /><//>`}
     ${!policy &&
     tenants.length > 1 &&
-    html`<${Field} label="For">
+    html`<${Field} label="Tenant">
       <select name="tenant">
-        <option value="">all tenants</option>
+        <option value="">All tenants</option>
         ${tenants.map((tenant) => html`<option key=${tenant} value=${tenant}>${tenant}</option>`)}
       </select>
     <//>`}
-    ${data && html`<${Field} label="Policy, as AWS writes them"><textarea name="text" rows="18" spellcheck=${false} defaultValue=${data}></textarea><//>`}
+    ${data && html`<${Field} label="Policy document (IAM JSON)"><textarea name="text" rows="18" spellcheck=${false} defaultValue=${data}></textarea><//>`}
   <//>`;
 }
 
@@ -92,23 +92,23 @@ function List({ session }) {
   const { data, error, reload } = useLoad(load, []);
   const [edited, setEdited] = useState(/** @type {Policy | "new" | undefined} */ (undefined));
   return html`${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
-    <div class="tools"><button class="button primary" onClick=${() => setEdited("new")}><${Icon} name="plus" />New policy</button></div>
+    <div class="tools"><button class="button primary" onClick=${() => setEdited("new")}><${Icon} name="plus" />Create policy</button></div>
     ${data &&
     html`<ul class="cards">
       ${data.policies.map(
         (policy) =>
           html`<li class="card" key=${`${policy.tenant}/${policy.name}`}>
             <h2><button class="plain" onClick=${() => setEdited(policy)}>${policy.name}</button></h2>
-            <p>${policy.about ?? (policy.tenant ? `a policy of ${policy.tenant}` : "a policy for all tenants")}</p>
-            ${policy.built_in && html`<${Tag} text="always there" />`}
-            ${!policy.may_give && html`<${Tag} text="allows more than you may" />`}
+            <p>${policy.about ?? (policy.tenant ? `Custom policy for tenant ${policy.tenant}` : "Custom policy for all tenants")}</p>
+            ${policy.built_in && html`<${Tag} text="Built-in" />`}
+            ${!policy.may_give && html`<${Tag} text="Exceeds your permissions" />`}
           </li>`,
       )}
     </ul>`}
     ${edited && html`<${Editor} policy=${edited === "new" ? undefined : edited} tenants=${data?.tenants ?? []} session=${session} close=${() => setEdited(undefined)} reload=${reload} />`}`;
 }
 
-// ---- who may? ----
+// ---- access check ----
 
 /** @type {[string, string][]} */
 const QUESTIONS = [
@@ -116,20 +116,20 @@ const QUESTIONS = [
   ["s3:PutObject", "write"],
   ["s3:DeleteObject", "delete"],
 ];
-/** Questions on their way at a time. */
+/** The maximum number of concurrent requests. */
 const AT_ONCE = 6;
 
 /**
  * @param {string} action
  * @param {string} resource
- * @returns {Promise<{ name: string, tenant: string, said: Explained }[]>} those who may come first
+ * @returns {Promise<{ name: string, tenant: string, said: Explained }[]>} anonymous users first, then allowed users, then denied users
  */
 async function whoMay(action, resource) {
   /** @type {{ users: import("./users.js").User[] }} */
   const { users } = await ask("GET", "/admin/v1/users");
   const about = path`action=${action}&resource=${resource}`;
   const asked = [
-    { name: "Everybody, without a key", tenant: "", query: "anyone=true" },
+    { name: "Anonymous users", tenant: "", query: "anyone=true" },
     ...users.map(({ name, tenant }) => ({ name, tenant, query: path`user=${name}&tenant=${tenant}` })),
   ];
   /** @type {{ name: string, tenant: string, said: Explained }[]} */
@@ -152,13 +152,13 @@ function Answers({ action, resource }) {
   if (error) return html`<${Failure} error=${error} retry=${reload} />`;
   if (!data) return html`<${Loading} />`;
   return html`<table class="list answers">
-    <thead><tr><th>Who</th><th>May</th><th>Because</th></tr></thead>
+    <thead><tr><th>User</th><th>Access</th><th>Reason</th></tr></thead>
     <tbody>
       ${data.map(
         ({ name, tenant, said }) =>
           html`<tr key=${`${tenant}/${name}`}>
             <th scope="row">${name}</th>
-            <td><${Tag} text=${said.allowed ? "yes" : "no"} kind=${said.allowed ? "good" : ""} /></td>
+            <td><${Tag} text=${said.allowed ? "Allowed" : "Denied"} kind=${said.allowed ? "good" : ""} /></td>
             <td class="soft">${said.because}</td>
           </tr>`,
       )}
@@ -175,22 +175,22 @@ function Who({ query }) {
     go(link("policies", "", { show: "who", action: String(fields.get("action")), resource: String(fields.get("resource")).trim() }));
   };
   return html`<form class="question" onSubmit=${send} key=${resource + action}>
-      <span>Who may</span>
-      <select name="action" aria-label="What they do" defaultValue=${action}>
+      <span>Who can</span>
+      <select name="action" aria-label="Action" defaultValue=${action}>
         ${QUESTIONS.map(([name, words]) => html`<option key=${name} value=${name} selected=${name === action}>${words}</option>`)}
       </select>
       <input name="resource" aria-label="Object" placeholder="bucket/object" defaultValue=${resource} required pattern="[^/]+/.+" title="bucket/object" autocomplete="off" spellcheck=${false} />
-      <button class="button primary">Ask</button>
+      <button class="button primary">Check</button>
     </form>
-    ${resource ? html`<${Answers} action=${action} resource=${resource} />` : html`<p class="soft">The answer is that of a request at this moment. Root may do everything, and so may the owner of a bucket.</p>`}`;
+    ${resource ? html`<${Answers} action=${action} resource=${resource} />` : html`<p class="soft">Shows how a request would be evaluated now. The root user and the bucket owner have full access.</p>`}`;
 }
 
 /** @param {import("../app.js").PageProps} props */
 export function Page({ route, session }) {
   const open = route.query.show ?? "all";
   const tabs = /** @type {[string, string][]} */ ([["all", "All policies"]]);
-  if (session.can.includes("minikv:ManageUsers")) tabs.push(["who", "Who may do what?"]);
-  return html`<${Head} title="Policies" about="A policy says what its users may do. What none allows is refused." />
+  if (session.can.includes("minikv:ManageUsers")) tabs.push(["who", "Check access"]);
+  return html`<${Head} title="Policies" about="A policy grants permissions to the users it is attached to. Requests are denied by default." />
     <${Tabs} label="Policies" tabs=${tabs} open=${open} choose=${(/** @type {string} */ show) => go(link("policies", "", { show: show === "all" ? "" : show }))} />
     <div role="tabpanel">${open === "who" ? html`<${Who} query=${route.query} />` : html`<${List} session=${session} />`}</div>`;
 }

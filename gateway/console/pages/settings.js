@@ -21,10 +21,10 @@ function Versioning({ bucket, mayWrite }) {
       await reload();
     });
   return html`<section class="card">
-    <h2>Versions</h2>
-    <p>With versioning, what is replaced or deleted stays and can be restored.</p>
+    <h2>Bucket versioning</h2>
+    <p>Versioning keeps the previous versions of overwritten and deleted objects so that you can restore them.</p>
     ${error && html`<${Failure} error=${error} />`}
-    ${data !== undefined && html`<${Switch} on=${data === "Enabled"} disabled=${busy || !mayWrite} label="Keep older versions" change=${turn} />`}
+    ${data !== undefined && html`<${Switch} on=${data === "Enabled"} disabled=${busy || !mayWrite} label="Enable versioning" change=${turn} />`}
   </section>`;
 }
 
@@ -33,11 +33,11 @@ function Versioning({ bucket, mayWrite }) {
 const OPEN = "ReadByEverybody";
 
 /**
- * The policy with or without the statement that opens a bucket, or a part of it, to everybody. Other statements stay.
+ * Adds or removes the statement that grants public read access to a bucket or prefix. Other statements are kept.
  *
  * @param {string} bucket
  * @param {string} policy
- * @param {string | undefined} prefix `undefined`: closed
+ * @param {string | undefined} prefix `undefined` removes the statement
  */
 function withOpen(bucket, policy, prefix) {
   const document = policy.trim() ? JSON.parse(policy) : { Version: "2012-10-17", Statement: [] };
@@ -48,7 +48,7 @@ function withOpen(bucket, policy, prefix) {
 }
 
 /**
- * The prefix that is open to everybody. `undefined`: there is none that the form has opened.
+ * The prefix that the form's statement makes public, or `undefined` if the policy has no such statement.
  *
  * @param {string} bucket
  * @param {string} policy
@@ -113,10 +113,10 @@ function BucketPolicy({ bucket, mayWrite, isAdmin, saved }) {
         <label class="choice"><input type="radio" name="open" checked=${prefix === undefined} onChange=${() => change(undefined)} /><span>None</span></label>
         <label class="choice"><input type="radio" name="open" checked=${prefix !== undefined} onChange=${() => change("")} /><span>Allow anyone to download objects</span></label>
         ${prefix !== undefined &&
-        html`<${Field} label="Only names that begin with" hint="Empty: the whole bucket">
+        html`<${Field} label="Limit to prefix" hint="Leave blank to apply to the whole bucket.">
           <input value=${prefix} placeholder="public/" onInput=${(/** @type {any} */ event) => change(event.target.value)} autocomplete="off" spellcheck=${false} />
         <//>`}
-        ${isAdmin && html`<p><a href=${link("policies", "", { show: "who", resource: `${bucket}/file` })}>Who can read this?</a></p>`}
+        ${isAdmin && html`<p><a href=${link("policies", "", { show: "who", resource: `${bucket}/file` })}>Check who has access</a></p>`}
       </fieldset>
       <${Field} label="Bucket policy (JSON)">
         <textarea rows=${rows(text)} readonly=${!mayWrite} value=${text} spellcheck=${false} placeholder="No policy" aria-invalid=${!isJson} onInput=${(/** @type {any} */ event) => setDraft(event.target.value)}></textarea>
@@ -162,15 +162,15 @@ function NewRule({ add, close }) {
     if (fields.expire) rule.Expiration = { Days: Number(fields.expire) };
     if (fields.older) rule.NoncurrentVersionExpiration = { NoncurrentDays: Number(fields.older) };
     if (fields.open) rule.AbortIncompleteMultipartUpload = { DaysAfterInitiation: Number(fields.open) };
-    if (!fields.expire && !fields.older && !fields.open) throw new Error("Say after how many days something goes.");
+    if (!fields.expire && !fields.older && !fields.open) throw new Error("Enter a number of days for at least one action.");
     await add(rule);
     close();
   };
   const days = (/** @type {string} */ name, /** @type {string} */ label) =>
     html`<${Field} label=${label}><span class="unit"><input name=${name} type="number" min="1" max="36500" inputmode="numeric" />days</span><//>`;
-  return html`<${Form} title="New rule" action="Add" close=${close} send=${send}>
-    <${Field} label="For names that begin with" hint="Empty: the whole bucket"><input name="prefix" placeholder="logs/" autocomplete="off" spellcheck=${false} autofocus /><//>
-    ${days("expire", "Delete objects after")} ${days("older", "Delete older versions after")} ${days("open", "Drop unfinished uploads after")}
+  return html`<${Form} title="Create lifecycle rule" action="Create" close=${close} send=${send}>
+    <${Field} label="Prefix" hint="Leave blank to apply to the whole bucket."><input name="prefix" placeholder="logs/" autocomplete="off" spellcheck=${false} autofocus /><//>
+    ${days("expire", "Delete objects after")} ${days("older", "Delete noncurrent versions after")} ${days("open", "Abort incomplete multipart uploads after")}
   <//>`;
 }
 
@@ -199,12 +199,12 @@ function Lifecycle({ bucket, mayWrite }) {
     ${data &&
     html`<div class="halves">
         <div>
-          ${data.length === 0 && html`<p>Everything stays until somebody deletes it.</p>`}
+          ${data.length === 0 && html`<p>No lifecycle rules. Objects are kept until they are deleted.</p>`}
           <ul class="rules">
             ${data.map(
               (rule, at) =>
                 html`<li key=${rule.ID ?? at}>
-                  <span>${summary(rule)} ${rule.Status !== "Enabled" && html`<${Tag} text="off" />`}</span>
+                  <span>${summary(rule)} ${rule.Status !== "Enabled" && html`<${Tag} text="Disabled" />`}</span>
                   ${mayWrite &&
                   html`<button class="quiet" aria-label="Delete this rule" onClick=${() => setDoomed([rule])}><${Icon} name="trash" /></button>`}
                 </li>`,
@@ -212,11 +212,11 @@ function Lifecycle({ bucket, mayWrite }) {
           </ul>
           ${mayWrite &&
           html`<div class="actions">
-            <button class="button" onClick=${() => setAdds(true)}><${Icon} name="plus" />Rule</button>
+            <button class="button" onClick=${() => setAdds(true)}><${Icon} name="plus" />Create rule</button>
             ${data.length > 1 && html`<button class="button danger" onClick=${() => setDoomed(data)}><${Icon} name="trash" />Delete all</button>`}
           </div>`}
         </div>
-        <${Field} label="The same as JSON">
+        <${Field} label="Lifecycle configuration (JSON)">
           <textarea rows=${rows(text)} readonly=${!mayWrite} value=${text} spellcheck=${false} aria-invalid=${!isValid(text)} onInput=${(/** @type {any} */ event) => setDraft(event.target.value)}></textarea>
         <//>
       </div>
@@ -234,7 +234,7 @@ function Lifecycle({ bucket, mayWrite }) {
       work=${() => write((data ?? []).filter((rule) => !doomed.includes(rule)))}
     >
       ${doomed.map((rule, at) => html`<p key=${rule.ID ?? at}>${summary(rule)}</p>`)}
-      <p>What it names stays from then on, until somebody deletes it.</p>
+      <p>These lifecycle actions will no longer run. No objects are deleted.</p>
     <//>`}
     ${unconfirmed &&
     !adds &&
@@ -246,7 +246,7 @@ function Lifecycle({ bucket, mayWrite }) {
   </section>`;
 }
 
-// ---- the end ----
+// ---- bucket deletion ----
 
 /** @param {{ bucket: string, close: () => void }} props */
 function Remove({ bucket, close }) {
@@ -256,15 +256,15 @@ function Remove({ bucket, close }) {
       const { versions } = await listVersions(bucket, { prefix: "" });
       if (versions.length === 0) break;
       const left = await deleteObjects(bucket, versions);
-      if (left.length > 0) throw new Error(`${left[0].key} is still there: ${left[0].message}`);
+      if (left.length > 0) throw new Error(`Failed to delete "${left[0].key}": ${left[0].message}`);
       setCount((removed += versions.length));
     }
     await deleteBucket(bucket);
-    tell(`${bucket} is gone.`);
+    tell(`Deleted bucket "${bucket}".`);
     go(link("buckets"));
   };
-  return html`<${Confirm} title=${`Delete ${bucket}?`} action="Delete for ever" word=${bucket} close=${close} work=${work}>
-    <p>Everything in it goes, with all versions. This cannot be taken back.</p>
+  return html`<${Confirm} title=${`Delete bucket "${bucket}"?`} action="Permanently delete" word=${bucket} close=${close} work=${work}>
+    <p>All objects and versions in the bucket will be permanently deleted. This cannot be undone.</p>
     ${count > 0 && html`<p role="status">${count} versions deleted so far</p>`}
   <//>`;
 }
@@ -275,7 +275,7 @@ export function Settings({ bucket, session }) {
   const access = useLoad(() => ask("GET", path`/console/v1/public-access/${bucket}`), [bucket]);
   const [ends, setEnds] = useState(false);
   const may = (/** @type {string} */ action) => data?.can.includes(`s3:${action}`);
-  return html`<${Head} title=${`Settings of ${bucket}`}>
+  return html`<${Head} title=${`Settings for ${bucket}`}>
       <a class="button" href=${link("buckets", `${bucket}/`)}><${Icon} name="back" />Objects</a>
     <//>
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
@@ -286,9 +286,9 @@ export function Settings({ bucket, session }) {
     ${may("GetBucketVersioning") && html`<${Versioning} bucket=${bucket} mayWrite=${may("PutBucketVersioning")} />`}
     ${may("DeleteBucket") &&
     html`<section class="card">
-      <h2>Delete this bucket</h2>
-      <p>With everything that is in it.</p>
-      <button class="button danger" onClick=${() => setEnds(true)}><${Icon} name="trash" />Delete ${bucket}</button>
+      <h2>Delete bucket</h2>
+      <p>Permanently delete this bucket and all objects in it.</p>
+      <button class="button danger" onClick=${() => setEnds(true)}><${Icon} name="trash" />Delete bucket</button>
     </section>`}
     ${ends && html`<${Remove} bucket=${bucket} close=${() => setEnds(false)} />`}`;
 }

@@ -1,4 +1,4 @@
-// What is stored, how that came about, and how much may be.
+// Current storage usage, usage history and quotas.
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
@@ -11,10 +11,10 @@ import { Bar, Empty, Failure, Field, Form, Head, Icon, Loading, tell, useLoad, u
 /** @typedef {Quota & { buckets: Quota[] }} Tenant */
 /** @typedef {{ at: number, bytes: number, objects: number, requests?: number, since?: number }} Point */
 
-// ---- limits ----
+// ---- quotas ----
 
 /**
- * The objects that come with a limit on bytes alone, as in core/src/types/quota.rs.
+ * The object limit implied by a quota that sets only a size. Must match core/src/types/quota.rs.
  *
  * @param {number} size
  */
@@ -35,34 +35,34 @@ function Limit({ kind, quota, close, reload }) {
   };
   const remove = async () => {
     await ask("DELETE", where);
-    done(`${name} has no limit any more.`);
+    done(`Removed the quota for "${name}".`);
   };
   const send = async (/** @type {Record<string, string>} */ fields) => {
     const asked = new URLSearchParams();
     if (fields.bytes.trim()) {
       const wanted = readBytes(fields.bytes);
-      if (wanted === null) throw new Error("Write the size as 500 MiB, 10 GiB or 2 TB.");
+      if (wanted === null) throw new Error("Invalid size. Enter a value such as 500 MiB, 10 GiB or 2 TB.");
       asked.set("bytes", String(wanted));
     }
     if (fields.objects.trim()) asked.set("objects", fields.objects.trim());
     if (asked.size > 0) {
       await ask("PUT", `${where}?${asked}`);
-      done(`${name} cannot grow beyond that, to the byte.`);
+      done(`Saved the quota for "${name}".`);
     } else if (isLimited) await remove();
-    else throw new Error("Say a size, a number of objects, or both.");
+    else throw new Error("Enter a size, a number of objects, or both.");
   };
   return html`<${Form}
-    title=${`Limit of ${name}`}
+    title=${`Quota for ${name}`}
     action="Save"
     close=${close}
     send=${send}
     aside=${isLimited && html`<${Removal} work=${remove} />`}
   >
-    <p class="soft">What is there stays, also if it is more. With a limit of 0, nothing can be added.</p>
-    <${Field} label="Size" hint=${`It stores ${bytes(quota.bytes)} now. Empty: no limit`}>
+    <p class="soft">Quotas are enforced exactly. Existing data is kept even if it exceeds the quota. With a quota of 0, no data can be added.</p>
+    <${Field} label="Maximum size" hint=${`Currently ${bytes(quota.bytes)}. Leave blank for no size limit.`}>
       <input name="bytes" defaultValue=${size === undefined ? "" : exactBytes(size)} placeholder="10 GiB" autofocus autocomplete="off" />
     <//>
-    <${Field} label="Objects" hint=${`It has ${number(quota.objects)} now, all versions counted. Empty: one for each KiB of the size, and at least 1,000`}>
+    <${Field} label="Maximum objects" hint=${`Currently ${number(quota.objects)}, including all versions. Leave blank to allow one object per KiB of the maximum size (at least 1,000).`}>
       <input name="objects" type="number" min="0" step="1" defaultValue=${comesAlong ? "" : (objects ?? "")} />
     <//>
   <//>`;
@@ -72,10 +72,10 @@ function Limit({ kind, quota, close, reload }) {
 function Removal({ work }) {
   const [error, setError] = useState("");
   const remove = () => work().catch((/** @type {Error} */ failed) => setError(failed.message));
-  return html`<button type="button" class="button danger" onClick=${remove}>Remove the limit</button>${error && html`<span class="refused" role="alert">${error}</span>`}`;
+  return html`<button type="button" class="button danger" onClick=${remove}>Remove quota</button>${error && html`<span class="refused" role="alert">${error}</span>`}`;
 }
 
-// ---- over time ----
+// ---- usage history ----
 
 const SPANS = /** @type {const} */ ({ day: ["24 hours", 86400], week: ["7 days", 7 * 86400], weeks: ["5 weeks", 35 * 86400] });
 
@@ -100,17 +100,17 @@ function OverTime({ tenants, query }) {
     const [kind, ...name] = event.target.value.split(" ");
     go(link("usage", "", { [kind]: name.join(" "), span: query.span }));
   };
-  // What is known of a young server fills the picture.
+  // If the history is shorter than the range, stretch it to fill the chart.
   const from = Math.max(to - SPANS[span][1], Math.min(points[0]?.at ?? to, to - 3600));
   return html`<section class="card">
     <header>
-      <h2>Over time</h2>
-      <select aria-label="Of what" onChange=${choose}>
-        <option value="all" selected=${!bucket && !tenant}>Everything</option>
+      <h2>Usage history</h2>
+      <select aria-label="Scope" onChange=${choose}>
+        <option value="all" selected=${!bucket && !tenant}>All buckets</option>
         ${tenants.length > 1 && tenants.map(({ name }) => html`<option key=${name} value=${`tenant ${name}`} selected=${name === tenant}>Tenant ${name}</option>`)}
         ${buckets.map(({ name }) => html`<option key=${name} value=${`bucket ${name}`} selected=${name === bucket}>${name}</option>`)}
       </select>
-      <select aria-label="Time" onChange=${(/** @type {any} */ event) => go(link("usage", "", { ...query, span: event.target.value }))}>
+      <select aria-label="Time range" onChange=${(/** @type {any} */ event) => go(link("usage", "", { ...query, span: event.target.value }))}>
         ${Object.entries(SPANS).map(([name, [words]]) => html`<option key=${name} value=${name} selected=${name === span}>${words}</option>`)}
       </select>
     </header>
@@ -119,13 +119,13 @@ function OverTime({ tenants, query }) {
     html`<div class="charts">
         <${Chart} title="Size" points=${level("bytes")} from=${from} to=${to} say=${bytes} binary />
         <${Chart} title="Objects" points=${level("objects")} from=${from} to=${to} say=${number} />
-        ${!bucket && !tenant && requests.length > 0 && html`<${Chart} title="Requests a minute" points=${requests} from=${from} to=${to} say=${(/** @type {number} */ count) => (count < 10 ? String(Math.round(count * 10) / 10) : number(Math.round(count)))} per=${60} />`}
+        ${!bucket && !tenant && requests.length > 0 && html`<${Chart} title="Requests per minute" points=${requests} from=${from} to=${to} say=${(/** @type {number} */ count) => (count < 10 ? String(Math.round(count * 10) / 10) : number(Math.round(count)))} per=${60} />`}
       </div>
-      ${!bucket && !tenant && requests.length > 0 && html`<p class="soft">Requests are those that this server has answered.</p>`}`}
+      ${!bucket && !tenant && requests.length > 0 && html`<p class="soft">Request counts include only the server that you are connected to.</p>`}`}
   </section>`;
 }
 
-// ---- now ----
+// ---- current usage ----
 
 /** @param {{ quota: Quota, most: number, mayLimit: boolean, change: () => void, to?: string }} props */
 function Line({ quota, most, mayLimit, change, to }) {
@@ -133,13 +133,13 @@ function Line({ quota, most, mayLimit, change, to }) {
   return html`<tr>
     <th scope="row">${to ? html`<a href=${to}>${name}</a>` : name}</th>
     <td class="share">
-      ${limit !== undefined ? html`<${Bar} used=${quota.bytes} limit=${limit} label=${`Quota of ${name}`} />` : quota.bytes > 0 && html`<span class="size" style=${{ width: `${(100 * quota.bytes) / (most || 1)}%` }}></span>`}
+      ${limit !== undefined ? html`<${Bar} used=${quota.bytes} limit=${limit} label=${`Quota usage for ${name}`} />` : quota.bytes > 0 && html`<span class="size" style=${{ width: `${(100 * quota.bytes) / (most || 1)}%` }}></span>`}
     </td>
     <td class="number">${bytes(quota.bytes)}${limit !== undefined && html`<small> of ${bytes(limit)}</small>`}</td>
     <td class="number wide">${number(quota.objects)}${objects !== undefined && html`<small> of ${number(objects)}</small>`}</td>
     <td class="number">
-      <a class="quiet" href=${link("usage", "", { bucket: name })} aria-label=${`${name} over time`} title="Over time"><${Icon} name="chart" /></a>
-      ${mayLimit && html`<button class="button" aria-label=${`Limit of ${name}`} onClick=${change}>Limit</button>`}
+      <a class="quiet" href=${link("usage", "", { bucket: name })} aria-label=${`Usage history for ${name}`} title="Usage history"><${Icon} name="chart" /></a>
+      ${mayLimit && html`<button class="button" aria-label=${`Edit quota for ${name}`} onClick=${change}>Quota</button>`}
     </td>
   </tr>`;
 }
@@ -154,9 +154,9 @@ export function Page({ route, session }) {
   const objects = tenants.reduce((sum, tenant) => sum + tenant.objects, 0);
   const mayLimit = session.can.includes("minikv:ManageQuotas");
   const shown = tenants.filter((tenant) => tenant.buckets.length > 0 || tenant.bytes > 0 || (mayLimit && tenants.length > 1));
-  return html`<${Head} title="Usage" about=${data && `${bytes(stored)} in ${counted(objects, "object")}, all versions counted`} />
+  return html`<${Head} title="Usage" about=${data && `${bytes(stored)} in ${counted(objects, "object")}, including all versions`} />
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
-    ${data && shown.length === 0 && html`<${Empty} title="Nothing is stored yet" icon="chart"><p><a href=${link("buckets")}>Make a bucket</a>, and put something into it.</p><//>`}
+    ${data && shown.length === 0 && html`<${Empty} title="No data stored yet" icon="chart"><p><a href=${link("buckets")}>Create a bucket</a> and upload objects to see usage.</p><//>`}
     ${shown.length > 0 && html`<${OverTime} tenants=${tenants} query=${route.query} />`}
     ${shown.map((tenant) => {
       const most = Math.max(...tenant.buckets.map((bucket) => bucket.bytes));
@@ -165,13 +165,13 @@ export function Page({ route, session }) {
         <header>
           <h2>${tenant.name}</h2>
           <span class="soft">${bytes(tenant.bytes)}${tenant.limit_bytes !== undefined && ` of ${bytes(tenant.limit_bytes)}`}</span>
-          ${mayLimit && html`<button class="button" aria-label=${`Limit of the tenant ${tenant.name}`} onClick=${() => setLimits(["tenants", tenant])}>Limit</button>`}
+          ${mayLimit && html`<button class="button" aria-label=${`Edit quota for tenant ${tenant.name}`} onClick=${() => setLimits(["tenants", tenant])}>Quota</button>`}
         </header>
-        <${Bar} used=${tenant.bytes} limit=${tenant.limit_bytes} label=${`Quota of ${tenant.name}`} />
+        <${Bar} used=${tenant.bytes} limit=${tenant.limit_bytes} label=${`Quota usage for ${tenant.name}`} />
         ${sorted.length === 0
-          ? html`<p class="soft">It has no buckets.</p>`
+          ? html`<p class="soft">This tenant has no buckets.</p>`
           : html`<table class="list">
-              <thead><tr><th>Bucket</th><th class="share"><span class="unseen">Share</span></th><th class="number">Size</th><th class="number wide">Objects</th><th><span class="unseen">More</span></th></tr></thead>
+              <thead><tr><th>Bucket</th><th class="share"><span class="unseen">Relative usage</span></th><th class="number">Size</th><th class="number wide">Objects</th><th><span class="unseen">Actions</span></th></tr></thead>
               <tbody>
                 ${sorted.map(
                   (bucket) =>

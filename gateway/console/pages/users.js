@@ -1,4 +1,4 @@
-// Users, what they may do, and their access keys.
+// Users, their permissions and their access keys.
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path, signIn } from "../lib/api.js";
@@ -25,11 +25,11 @@ async function load(session) {
 /** @param {{ made: Made, close: () => void }} props */
 function Secret({ made, close }) {
   const text = `export AWS_ACCESS_KEY_ID=${made.access_key}\nexport AWS_SECRET_ACCESS_KEY=${made.secret_key}`;
-  return html`<${Dialog} title="A new access key" close=${close}>
-    <p><b>The secret key is shown only now.</b> Keep it where only its owner reads it.</p>
+  return html`<${Dialog} title="Retrieve access key" close=${close}>
+    <p><b>This is the only time the secret key is shown.</b> Store it securely.</p>
     <${Code} text=${text} />
     <footer>
-      <a class="button" href=${link("connect", "", { key: made.access_key })}>Settings for clients</a>
+      <a class="button" href=${link("connect", "", { key: made.access_key })}>Configure a client</a>
       <button class="button primary" onClick=${close}>Done</button>
     </footer>
   <//>`;
@@ -38,20 +38,20 @@ function Secret({ made, close }) {
 /** @param {{ all: Policy[], chosen: string[] }} props */
 function Policies({ all, chosen }) {
   return html`<fieldset class="choices">
-    <legend>May do</legend>
+    <legend>Permissions</legend>
     <small>The user gets the permissions of all selected policies.</small>
     ${all.map(
       ({ name, about }) =>
         html`<label class="choice" key=${name}>
           <input type="checkbox" name=${`policy ${name}`} defaultChecked=${chosen.includes(name)} />
-          <span><b>${name}</b><small>${about ?? "a policy of your own"}</small></span>
+          <span><b>${name}</b><small>${about ?? "Custom policy"}</small></span>
         </label>`,
     )}
   </fieldset>`;
 }
 
 /**
- * Those that this session may give to users of a tenant.
+ * The policies that this session can attach to users of a tenant.
  *
  * @param {Policy[]} policies
  * @param {string | undefined} tenant
@@ -77,17 +77,17 @@ function Create({ tenants, policies, close, done }) {
     await ask("POST", "/admin/v1/users", { name, tenant, policies: policiesOf(fields) });
     done(fields.key ? await ask("POST", "/admin/v1/access-keys", { user: name, tenant }) : undefined);
   };
-  return html`<${Form} title="New user" action="Create" close=${close} send=${send}>
-    <${Field} label="Name"><input name="name" required pattern="[A-Za-z0-9_.@+\\-]+" maxlength="128" autofocus autocomplete="off" spellcheck=${false} autocapitalize="none" /><//>
+  return html`<${Form} title="Create user" action="Create" close=${close} send=${send}>
+    <${Field} label="User name"><input name="name" required pattern="[A-Za-z0-9_.@+\\-]+" maxlength="128" autofocus autocomplete="off" spellcheck=${false} autocapitalize="none" /><//>
     ${tenants.length > 1 && html`<${Field} label="Tenant"><select name="tenant" onChange=${(/** @type {any} */ event) => setOf(event.target.value)}>${tenants.map((tenant) => html`<option key=${tenant}>${tenant}</option>`)}</select><//>`}
     ${given.length > 0 && html`<${Policies} all=${given} chosen=${[]} />`}
-    <label class="choice"><input type="checkbox" name="key" defaultChecked /><span>Make an access key at once</span></label>
+    <label class="choice"><input type="checkbox" name="key" defaultChecked /><span>Also create an access key</span></label>
   <//>`;
 }
 
 const DAY = 86400;
 /** @type {[string, number][]} */
-const TIMES = [["until it is deleted", 0], ["a day", DAY], ["30 days", 30 * DAY], ["90 days", 90 * DAY], ["a year", 365 * DAY]];
+const TIMES = [["Never expires", 0], ["1 day", DAY], ["30 days", 30 * DAY], ["90 days", 90 * DAY], ["1 year", 365 * DAY]];
 
 /** @param {{ user: User, close: () => void, done: (made: Made) => void }} props */
 function NewKey({ user, close, done }) {
@@ -95,9 +95,9 @@ function NewKey({ user, close, done }) {
     const ends = Number(seconds) > 0 ? { expires_seconds: Number(seconds) } : {};
     done(await ask("POST", "/admin/v1/access-keys", { user: user.name, tenant: user.tenant, ...ends }));
   };
-  return html`<${Form} title=${`New access key for ${user.name}`} action="Create" close=${close} send=${send}>
-    <${Field} label="It is good">
-      <select name="seconds" autofocus>${TIMES.map(([words, seconds]) => html`<option key=${seconds} value=${seconds}>${seconds ? `for ${words}` : words}</option>`)}</select>
+  return html`<${Form} title=${`Create access key for ${user.name}`} action="Create" close=${close} send=${send}>
+    <${Field} label="Expiration">
+      <select name="seconds" autofocus>${TIMES.map(([words, seconds]) => html`<option key=${seconds} value=${seconds}>${seconds ? `Expires in ${words}` : words}</option>`)}</select>
     <//>
   <//>`;
 }
@@ -118,7 +118,7 @@ function Keys({ keys, mayChange, reload, session, show }) {
       /** @type {Made} */
       const made = await ask("POST", path`/admin/v1/access-keys/${access_key}/rotate`);
       show(made);
-      // The old secret was that of this session.
+      // Rotating the key ended this session, so sign in with the new secret.
       if (access_key === session.access_key) await signIn(access_key, made.secret_key);
     } else if (what === "delete") await ask("DELETE", path`/admin/v1/access-keys/${access_key}`);
     else await ask("POST", path`/admin/v1/access-keys/${access_key}/disable`);
@@ -132,29 +132,29 @@ function Keys({ keys, mayChange, reload, session, show }) {
             <div>
               <code>${key.access_key}</code>
               <small>
-                ${key.last_used ? `used on ${time(key.last_used)}` : "not used yet"}${key.expires ? ` · ends ${exactTime(key.expires)}` : ""}${key.policy ? " · narrowed by a policy" : ""}${key.access_key ===
+                ${key.last_used ? `Last used ${time(key.last_used)}` : "Never used"}${key.expires ? ` · expires ${exactTime(key.expires)}` : ""}${key.policy ? " · restricted by a policy" : ""}${key.access_key ===
                 session.access_key
-                  ? " · this session"
+                  ? " · current session"
                   : ""}
               </small>
             </div>
             ${mayChange
-              ? html`<${Switch} on=${key.enabled} disabled=${busy} label="On" change=${(/** @type {boolean} */ on) => (on || key.access_key !== session.access_key ? turn(key, on) : setDoomed(["disable", key]))} />
-                  <button class="button" onClick=${() => setDoomed(["rotate", key])}>New secret</button>
-                  <button class="quiet" aria-label=${`Delete ${key.access_key}`} onClick=${() => setDoomed(["delete", key])}><${Icon} name="trash" /></button>`
-              : !key.enabled && html`<${Tag} text="off" kind="bad" />`}
+              ? html`<${Switch} on=${key.enabled} disabled=${busy} label="Enabled" change=${(/** @type {boolean} */ on) => (on || key.access_key !== session.access_key ? turn(key, on) : setDoomed(["disable", key]))} />
+                  <button class="button" onClick=${() => setDoomed(["rotate", key])}>Rotate secret</button>
+                  <button class="quiet" aria-label=${`Delete access key ${key.access_key}`} onClick=${() => setDoomed(["delete", key])}><${Icon} name="trash" /></button>`
+              : !key.enabled && html`<${Tag} text="Disabled" kind="bad" />`}
           </li>`,
       )}
     </ul>
     ${doomed &&
     html`<${Confirm}
-      title=${{ rotate: "Give this key a new secret?", delete: "Delete this key?", disable: "Turn this key off?" }[doomed[0]]}
-      action=${{ rotate: "New secret", delete: "Delete", disable: "Turn off" }[doomed[0]]}
+      title=${{ rotate: "Rotate the secret key?", delete: "Delete this access key?", disable: "Disable this access key?" }[doomed[0]]}
+      action=${{ rotate: "Rotate secret", delete: "Delete", disable: "Disable" }[doomed[0]]}
       close=${() => setDoomed(undefined)}
       work=${work}
     >
-      <p>Whoever uses <code>${doomed[1].access_key}</code> is refused from then on${doomed[0] === "rotate" ? " until they have the new secret" : ""}.</p>
-      ${isOwn && html`<p>You are signed in with it. ${doomed[0] === "rotate" ? "This session goes on, and all others of this key end." : "Your session ends, and you need another key to come back."}</p>`}
+      <p>Requests that use <code>${doomed[1].access_key}</code> will be denied${doomed[0] === "rotate" ? " unless they are signed with the new secret key" : ""}.</p>
+      ${isOwn && html`<p>You are signed in with this key. ${doomed[0] === "rotate" ? "This session will continue, and the key's other sessions will end." : "Your session will end, and you will need another key to sign in."}</p>`}
     <//>`}`;
 }
 
@@ -191,7 +191,7 @@ function UserPanel({ user, policies, session, close, reload, show }) {
   };
   const remove = async () => {
     await ask("DELETE", path`/admin/v1/users/${name}?tenant=${tenant}`);
-    tell(`${name} is gone, and so are its keys.`);
+    tell(`Deleted user "${name}" and its access keys.`);
     close();
     await reload();
   };
@@ -200,25 +200,25 @@ function UserPanel({ user, policies, session, close, reload, show }) {
       <h2>${name}</h2>
       <button class="quiet" aria-label="Close" onClick=${close}><${Icon} name="close" /></button>
     </header>
-    ${mayChange ? html`<${Switch} on=${user.enabled} disabled=${busy} label="May sign in and send requests" change=${turn} />` : html`<p class="soft">${name} may do things that you may not, so only somebody who may do them can change it.</p>`}
+    ${mayChange ? html`<${Switch} on=${user.enabled} disabled=${busy} label="Allow sign-in and API requests" change=${turn} />` : html`<p class="soft">You cannot modify ${name} because this user has permissions that you do not have.</p>`}
     <section>
-      <h3>May do</h3>
-      <p class="wrap">${user.policies.map((policy) => html`<${Tag} key=${policy} text=${policy} />`)}${user.policies.length === 0 && "Nothing but what buckets allow."}</p>
-      ${mayChange && given.length > 0 && html`<button class="button" onClick=${() => setDialog("policies")}>Change</button>`}
+      <h3>Permissions</h3>
+      <p class="wrap">${user.policies.map((policy) => html`<${Tag} key=${policy} text=${policy} />`)}${user.policies.length === 0 && "No policies attached. The user has only the access that buckets grant."}</p>
+      ${mayChange && given.length > 0 && html`<button class="button" onClick=${() => setDialog("policies")}>Edit permissions</button>`}
     </section>
     <section>
       <h3>Access keys</h3>
       ${keys.error && html`<${Failure} error=${keys.error} retry=${keys.reload} />`} ${!keys.data && !keys.error && html`<${Loading} />`}
       ${keys.data && html`<${Keys} keys=${keys.data.access_keys} mayChange=${mayChange} reload=${both} session=${session} show=${show} />`}
-      ${mayChange && html`<button class="button" onClick=${() => setDialog("key")}><${Icon} name="plus" />Access key</button>`}
+      ${mayChange && html`<button class="button" onClick=${() => setDialog("key")}><${Icon} name="plus" />Create access key</button>`}
     </section>
-    ${mayChange && html`<section><button class="button danger" onClick=${() => setDialog("remove")}><${Icon} name="trash" />Delete ${name}</button></section>`}
+    ${mayChange && html`<section><button class="button danger" onClick=${() => setDialog("remove")}><${Icon} name="trash" />Delete user</button></section>`}
     ${dialog === "key" && html`<${NewKey} user=${user} close=${() => setDialog("")} done=${created} />`}
     ${dialog === "policies" &&
-    html`<${Form} title=${`What ${name} may do`} action="Save" close=${() => setDialog("")} send=${give}><${Policies} all=${given} chosen=${user.policies} /><//>`}
+    html`<${Form} title=${`Permissions for ${name}`} action="Save" close=${() => setDialog("")} send=${give}><${Policies} all=${given} chosen=${user.policies} /><//>`}
     ${dialog === "remove" &&
-    html`<${Confirm} title=${`Delete ${name}?`} action="Delete" close=${() => setDialog("")} work=${remove}>
-      <p>Its access keys stop working at once. Buckets and objects stay.</p>
+    html`<${Confirm} title=${`Delete user "${name}"?`} action="Delete" close=${() => setDialog("")} work=${remove}>
+      <p>The user's access keys stop working immediately. Buckets and objects are not deleted.</p>
     <//>`}
   </aside>`;
 }
@@ -231,25 +231,25 @@ export function Page({ route, session }) {
   const { user: name, tenant } = route.query;
   const open = data?.users.find((user) => user.name === name && user.tenant === tenant);
   const hasTenants = data !== undefined && data.tenants.length > 1;
-  const create = html`<button class="button primary" onClick=${() => setCreates(true)}><${Icon} name="plus" />New user</button>`;
+  const create = html`<button class="button primary" onClick=${() => setCreates(true)}><${Icon} name="plus" />Create user</button>`;
   const created = (/** @type {Made | undefined} */ key) => {
     setCreates(false);
     setMade(key);
     reload();
   };
   return html`<div class=${open ? "beside" : ""}>
-    <${Head} title="Users" about="Each application and each person gets a user, with keys of its own.">${data?.users.length !== 0 && create}<//>
+    <${Head} title="Users" about="Create a user with its own access keys for each application and person.">${data?.users.length !== 0 && create}<//>
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
     ${data?.users.length === 0 &&
-    html`<${Empty} title="Only root so far" icon="users">
-      <p>Keep the root key to yourself. Give applications and people keys that can do less, and that you can take back.</p>
+    html`<${Empty} title="No users yet" icon="users">
+      <p>Do not share the root access key. Give applications and people their own keys, which you can restrict and revoke.</p>
       ${create}
     <//>`}
     ${data &&
     data.users.length > 0 &&
     html`<table class="list">
       <thead>
-        <tr><th>Name</th>${hasTenants && html`<th class="wide">Tenant</th>`}<th class="wide">May do</th><th class="number">Keys</th></tr>
+        <tr><th>Name</th>${hasTenants && html`<th class="wide">Tenant</th>`}<th class="wide">Policies</th><th class="number">Access keys</th></tr>
       </thead>
       <tbody>
         ${data.users.map(
@@ -257,7 +257,7 @@ export function Page({ route, session }) {
             html`<tr key=${`${user.tenant}/${user.name}`} class=${user === open ? "open" : ""}>
               <th scope="row">
                 <a class="row" href=${link("users", "", { user: user.name, tenant: user.tenant })}>
-                  <${Icon} name="users" /><span class="name">${user.name}</span>${!user.enabled && html`<${Tag} text="off" kind="bad" />`}
+                  <${Icon} name="users" /><span class="name">${user.name}</span>${!user.enabled && html`<${Tag} text="Disabled" kind="bad" />`}
                 </a>
               </th>
               ${hasTenants && html`<td class="wide soft">${user.tenant}</td>`}
