@@ -3,6 +3,6 @@ global:
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: minikv
-    # Every node and gateway, with its HTTP port.
+    # List the HTTP address of every node and gateway.
     static_configs:
       - targets: ["minikv:9001"]

@@ -1,4 +1,4 @@
-# Where Grafana gets its figures from.
+# The Prometheus data source for Grafana.
 apiVersion: 1
 datasources:
   - name: Prometheus

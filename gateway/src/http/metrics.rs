@@ -123,7 +123,7 @@ impl Default for Metrics {
         let ours = all.sub_registry_with_prefix("minikv");
         ours.register(
             "build",
-            "Version of the server",
+            "Server version",
             Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]),
         );
 
@@ -137,110 +137,110 @@ impl Default for Metrics {
         }
         let requests = named!(
             "s3_requests",
-            "S3 requests that were answered",
+            "Completed S3 requests",
             Family::<Call, Counter>::default()
         );
         let durations = named!(
             "s3_request_duration_seconds",
-            "Time from the head of an S3 request to the end of its answer",
+            "S3 request latency, from the request headers to the end of the response",
             Family::<Api, Histogram, fn() -> Histogram>::new_with_constructor(durations)
         );
         let received = named!(
             "s3_received_bytes",
-            "Bytes of S3 request bodies",
+            "Bytes received in S3 request bodies",
             Counter::default()
         );
         let sent = named!(
             "s3_sent_bytes",
-            "Bytes of S3 response bodies",
+            "Bytes sent in S3 response bodies",
             Counter::default()
         );
         let rejected = named!(
             "s3_rejected",
-            "S3 requests that were refused because too many were running",
+            "S3 requests rejected because too many were in progress",
             Family::<Reason, Counter>::default()
         );
         let in_flight = named!(
             "s3_inflight_requests",
-            "S3 requests that are running",
+            "S3 requests in progress",
             Level::default()
         );
         let audit_records = named!(
             "audit_records",
-            "Records of the audit trail that were written",
+            "Audit records written to the store",
             Counter::default()
         );
         let audit_lost = named!(
             "audit_lost_records",
-            "Records of the audit trail that were dropped because the store did not take them",
+            "Audit records dropped because they could not be written to the store",
             Counter::default()
         );
         let log_lines = named!(
             "access_log_lines",
-            "Lines of server access logs that were written into their buckets",
+            "Server access log lines written to their target buckets",
             Counter::default()
         );
         let log_lost = named!(
             "access_log_lost_lines",
-            "Lines of server access logs that were dropped: there was no room, or the target bucket did not take them",
+            "Server access log lines dropped because the buffer was full or the target bucket did not accept them",
             Counter::default()
         );
         let traced = named!(
             "traced_requests",
-            "Requests whose trace the collector has taken",
+            "Request traces exported to the collector",
             Counter::default()
         );
         let trace_lost = named!(
             "trace_lost_requests",
-            "Requests whose trace was dropped: there was no room, or the collector did not take it",
+            "Request traces dropped because the queue was full or the collector did not accept them",
             Counter::default()
         );
         let notifications = Notifications {
             delivered: named!(
                 "notification_delivered_events",
-                "Events that a target has taken",
+                "Events delivered to the target",
                 Family::default()
             ),
             failed: named!(
                 "notification_failed_requests",
-                "Requests that a target has not taken; they are sent again",
+                "Failed requests to the target; these are retried",
                 Family::default()
             ),
             gaps: named!(
                 "notification_gaps",
-                "Times that a target was away for so long that events were lost",
+                "Number of times events were lost because the target was offline for too long",
                 Family::default()
             ),
             lag: named!(
                 "notification_lag_seconds",
-                "Age of the oldest event that a target has not taken",
+                "Age of the oldest event not yet delivered to the target",
                 Family::default()
             ),
         };
         let replication = Replication {
             sent: named!(
                 "replication_sent_versions",
-                "Versions, delete markers and changes of tags that a site has taken",
+                "Versions, delete markers and tag changes replicated to the site",
                 Family::default()
             ),
             failed: named!(
                 "replication_failed_attempts",
-                "Attempts to replicate a version that failed; most are repeated",
+                "Failed attempts to replicate a version; most are retried",
                 Family::default()
             ),
             refused: named!(
                 "replication_refused_versions",
-                "Versions that a site refused for good; they are left to a resync",
+                "Versions permanently rejected by the site; only a resync retries them",
                 Family::default()
             ),
             skipped: named!(
                 "replication_skipped_versions",
-                "Versions that are not replicated because only their client has the key (SSE-C)",
+                "Versions skipped because they are encrypted with a customer-provided key (SSE-C)",
                 Family::default()
             ),
             lag: named!(
                 "replication_lag_seconds",
-                "Age of the oldest change that a site has not taken",
+                "Age of the oldest change not yet replicated to the site",
                 Family::default()
             ),
         };

@@ -80,43 +80,43 @@ impl Collector for NodeCollector {
 
         to.gauge(
             "minikv_ready",
-            "1 when the node is ready, as /readyz has it",
+            "1 if the node is ready, as reported by /readyz",
             u64::from(reading.ready),
         )?;
         to.gauge(
             "minikv_damaged_items",
-            "Damaged items, as minikv status lists them",
+            "Number of damaged items listed by minikv status",
             status.damage.len() as u64,
         )?;
         to.gauge(
             "minikv_log_bytes",
-            "Bytes in log segments",
+            "Total size of log segments",
             metrics.log_bytes,
         )?;
         to.gauge(
             "minikv_log_live_bytes",
-            "Bytes in log segments that are still needed",
+            "Size of the live data in log segments",
             metrics.log_live_bytes,
         )?;
         to.gauge(
             "minikv_overlay_bytes",
-            "Bytes of rows that are in no checkpoint yet",
+            "Size of the memtable (overlay) rows not yet written to a checkpoint",
             metrics.overlay_bytes,
         )?;
         to.gauge(
             "minikv_replayed_entries",
-            "Log entries that this start replayed",
+            "Log entries replayed at startup",
             status.replayed,
         )?;
         if let Some(disk) = &status.disk {
             to.gauge(
                 "minikv_disk_capacity_bytes",
-                "Size of the file system with the data directory",
+                "Size of the file system that contains the data directory",
                 disk.capacity,
             )?;
             to.gauge(
                 "minikv_disk_free_bytes",
-                "Free bytes on the file system with the data directory",
+                "Free space on the file system that contains the data directory",
                 disk.free,
             )?;
         }
@@ -130,7 +130,7 @@ impl Collector for NodeCollector {
         to.run_writes(metrics)?;
         to.counter(
             "minikv_compaction_moved_bytes",
-            "Bytes of objects that compaction moved within the log",
+            "Bytes of object data moved within the log by compaction",
             metrics.compaction_moved,
         )?;
 
@@ -162,13 +162,13 @@ impl Collector for NodeCollector {
         let groups = &status.groups;
         to.groups(
             "minikv_raft_term",
-            "Raft term of the group",
+            "Current Raft term of the group",
             groups,
             |group| group.term,
         )?;
         to.groups(
             "minikv_raft_leader",
-            "1 when this node leads the group",
+            "1 if this node is the leader of the group",
             groups,
             |group| u64::from(group.leads),
         )?;
@@ -180,19 +180,19 @@ impl Collector for NodeCollector {
         )?;
         to.groups(
             "minikv_raft_checkpoint_index",
-            "Index of the Raft entry that the newest checkpoint includes",
+            "Index of the last Raft entry in the latest checkpoint",
             groups,
             |group| group.checkpoint,
         )?;
         to.groups(
             "minikv_group_objects",
-            "Objects in the group",
+            "Number of objects in the group",
             groups,
             |group| group.usage.objects,
         )?;
         to.groups(
             "minikv_group_bytes",
-            "Bytes of all object versions and parts in the group",
+            "Total size of all object versions and parts in the group",
             groups,
             |group| group.usage.bytes,
         )
@@ -243,22 +243,22 @@ impl Encoder<'_, '_> {
         let gauges: [(&'static str, &'static str, Value); 4] = [
             (
                 "minikv_tenant_used_bytes",
-                "Bytes that a tenant stores, as its quota counts them",
+                "Bytes counted toward the tenant's quota",
                 |tenant| Some(tenant.usage.counted().bytes),
             ),
             (
                 "minikv_tenant_used_objects",
-                "Objects that a tenant stores, as its quota counts them",
+                "Objects counted toward the tenant's quota",
                 |tenant| Some(tenant.usage.counted().objects),
             ),
             (
                 "minikv_tenant_limit_bytes",
-                "Bytes that the quota of a tenant allows",
+                "The tenant's storage quota in bytes",
                 |tenant| tenant.limit.bytes,
             ),
             (
                 "minikv_tenant_limit_objects",
-                "Objects that the quota of a tenant allows",
+                "The tenant's object count quota",
                 |tenant| tenant.limit.objects,
             ),
         ];
@@ -276,7 +276,7 @@ impl Encoder<'_, '_> {
     }
 
     fn run_writes(&mut self, metrics: &NodeMetrics) -> Encoded {
-        let help = "Bytes of checkpoint files, by table and by what wrote them";
+        let help = "Bytes written to SSTables (runs) by checkpoints and merges; the places table is the location index";
         let mut family = self.named("minikv_run_written_bytes", help, MetricType::Counter)?;
         for (table, written) in [
             ("rows", metrics.rows_written),
@@ -296,22 +296,22 @@ impl Encoder<'_, '_> {
         for (name, help, value) in [
             (
                 "minikv_scrub_read_bytes",
-                "Bytes that the scrubber read, every copy counted",
+                "Bytes read by the scrubber, counting every copy",
                 counts.bytes,
             ),
             (
                 "minikv_scrub_passes",
-                "Times the scrubber has read everything",
+                "Completed scrubber passes over all data",
                 counts.passes,
             ),
             (
                 "minikv_scrub_found",
-                "Damaged files, log entries and object contents that the scrubber found",
+                "Damaged files, log entries and pieces of object data found by the scrubber",
                 counts.found,
             ),
             (
                 "minikv_scrub_mended",
-                "Object contents repaired from another member",
+                "Pieces of object data repaired from another replica",
                 counts.repaired,
             ),
         ] {
@@ -319,7 +319,7 @@ impl Encoder<'_, '_> {
         }
         self.gauge(
             "minikv_scrub_last_pass_seconds",
-            "End of the scrubber's last complete pass, in Unix time; 0 before the first",
+            "Unix time when the last scrubber pass completed, or 0 if none has",
             counts.last_pass_ms / 1000,
         )
     }
@@ -328,33 +328,33 @@ impl Encoder<'_, '_> {
         for (name, help, value) in [
             (
                 "minikv_lifecycle_walks",
-                "Walks through a bucket with lifecycle rules; each group walks by itself",
+                "Scans (walks) of buckets with lifecycle rules; each group scans separately",
                 counts.walks,
             ),
             (
                 "minikv_lifecycle_seen",
-                "Object versions and uploads that were checked against the rules",
+                "Object versions and uploads checked against lifecycle rules",
                 counts.seen,
             ),
             (
                 "minikv_lifecycle_overtaken",
-                "Expired items that changed before their removal, and were kept",
+                "Expired items kept because they changed before they could be removed",
                 counts.overtaken,
             ),
             (
                 "minikv_lifecycle_protected",
-                "Expired items that an object lock protects",
+                "Expired items kept because an object lock protects them",
                 counts.protected,
             ),
             (
                 "minikv_lifecycle_waiting",
-                "Expired items that were left for the next walk",
+                "Expired items deferred to the next scan",
                 counts.waiting,
             ),
         ] {
             self.counter(name, help, value)?;
         }
-        let help = "Items that lifecycle rules removed";
+        let help = "Items removed by lifecycle rules";
         let mut family = self.named("minikv_lifecycle_removed", help, MetricType::Counter)?;
         for (what, value) in [
             ("object", counts.objects),
@@ -366,7 +366,7 @@ impl Encoder<'_, '_> {
         }
         self.gauge(
             "minikv_lifecycle_last_walk_seconds",
-            "End of the last walk, in Unix time; 0 before the first",
+            "Unix time when the last lifecycle scan completed, or 0 if none has",
             counts.last_walk_ms / 1000,
         )?;
         self.gauge(
@@ -377,13 +377,13 @@ impl Encoder<'_, '_> {
     }
 
     fn jobs(&mut self, jobs: &[JobStatus]) -> Encoded {
-        let help = "Errors of a background job, including transient ones";
+        let help = "Background job errors, including transient errors";
         let mut family = self.named("minikv_job_errors", help, MetricType::Counter)?;
         for job in jobs {
             let label = OfJob { name: job.name };
             ConstCounter::new(job.errors).encode(family.encode_family(&label)?)?;
         }
-        let help = "1 when a background job keeps failing; minikv status shows the error";
+        let help = "1 if the background job keeps failing; minikv status shows the error";
         let mut family = self.named("minikv_job_failing", help, MetricType::Gauge)?;
         for job in jobs {
             let (label, is_failing) = (OfJob { name: job.name }, !job.failing.is_empty());

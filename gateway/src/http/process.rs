@@ -82,33 +82,33 @@ impl Collector for Process {
         let whole = |value: Option<u64>| value.map(|value| value as f64);
         gauge(
             "process_resident_memory_bytes",
-            "Resident memory",
+            "Resident memory size",
             whole(now.resident),
         )?;
         gauge(
             "process_virtual_memory_bytes",
-            "Virtual memory",
+            "Virtual memory size",
             whole(now.virtual_memory),
         )?;
         gauge(
             "process_start_time_seconds",
-            "Start of the process, in Unix time",
+            "Unix time when the process started",
             now.start_time,
         )?;
-        gauge("process_threads", "Threads", whole(now.threads))?;
+        gauge("process_threads", "Number of threads", whole(now.threads))?;
         gauge(
             "process_open_fds",
-            "Open file descriptors",
+            "Number of open file descriptors",
             whole(now.open_fds),
         )?;
         gauge(
             "process_max_fds",
-            "Limit of open file descriptors",
+            "Maximum number of open file descriptors",
             whole(now.max_fds),
         )?;
         if let Some(seconds) = now.cpu_seconds {
             let metric = ConstCounter::new(seconds);
-            let help = "User and system CPU time";
+            let help = "Total user and system CPU time";
             metric.encode(encoder.encode_descriptor(
                 "process_cpu_seconds",
                 help,

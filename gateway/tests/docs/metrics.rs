@@ -8,9 +8,9 @@ use scrape::Metric;
 use crate::process::{Server, ok};
 
 const HEAD: &str = "\
-`GET /metrics` on the HTTP port (9001) answers in Prometheus' text format, or in OpenMetrics to who asks for that. It is open to
-requests from the same machine; others sign with the root key. A dashboard for Grafana and alerts are in
-`docker/observability/`.
+`GET /metrics` on the HTTP port (9001) returns metrics in the Prometheus text format, or in OpenMetrics if the client requests it.
+Local requests that do not pass through a proxy need no authentication. Others must be signed with the root key or carry a
+[token](operations.md#monitoring), unless `public-metrics = true`. A Grafana dashboard and alerting rules are in `docker/observability/`.
 
 ```yaml
 scrape_configs:
@@ -34,11 +34,11 @@ const TOPICS: [Topic; 12] = [
         &["minikv_s3_"],
         &[
             (
-                "Answers with a 5xx code, per second",
+                "5xx responses per second",
                 "sum(rate(minikv_s3_requests_total{code_class=\"5xx\"}[5m]))",
             ),
             (
-                "99th percentile of the answer time, by operation",
+                "p99 latency by operation",
                 "histogram_quantile(0.99, sum by (le, api) (rate(minikv_s3_request_duration_seconds_bucket[5m])))",
             ),
         ],
@@ -54,11 +54,11 @@ const TOPICS: [Topic; 12] = [
         &["minikv_audit_", "minikv_access_log_"],
         &[
             (
-                "Records were lost in the last day",
+                "Audit records were lost in the last 24 hours",
                 "increase(minikv_audit_lost_records_total[1d]) > 0",
             ),
             (
-                "Lines of access logs were lost in the last day",
+                "Access log lines were lost in the last 24 hours",
                 "increase(minikv_access_log_lost_lines_total[1d]) > 0",
             ),
         ],
@@ -76,11 +76,11 @@ const TOPICS: [Topic; 12] = [
         &["minikv_notification_"],
         &[
             (
-                "Events wait for more than five minutes",
+                "Event delivery is more than five minutes behind",
                 "max by (target) (minikv_notification_lag_seconds) > 300",
             ),
             (
-                "Events were lost in the last day",
+                "Events were lost in the last 24 hours",
                 "increase(minikv_notification_gaps_total[1d]) > 0",
             ),
         ],
@@ -90,11 +90,11 @@ const TOPICS: [Topic; 12] = [
         &["minikv_replication_"],
         &[
             (
-                "A site is more than five minutes behind",
+                "Replication to a site is more than five minutes behind",
                 "max by (site) (minikv_replication_lag_seconds) > 300",
             ),
             (
-                "A site refused versions in the last day",
+                "A site rejected versions in the last 24 hours",
                 "increase(minikv_replication_refused_versions_total[1d]) > 0",
             ),
         ],
@@ -103,15 +103,15 @@ const TOPICS: [Topic; 12] = [
         "Scrubber",
         &["minikv_scrub_"],
         &[(
-            "Damage was found in the last day",
+            "Damaged data was found in the last 24 hours",
             "increase(minikv_scrub_found_total[1d]) > 0",
         )],
     ),
     (
-        "Groups",
+        "Raft groups",
         &["minikv_raft_", "minikv_group_"],
         &[(
-            "Objects in the store",
+            "Total number of objects",
             "sum(max by (group) (minikv_group_objects))",
         )],
     ),
@@ -126,7 +126,7 @@ const TOPICS: [Topic; 12] = [
             "minikv_compaction_",
         ],
         &[(
-            "Mean time of an fsync, by stream",
+            "Mean fsync latency by stream",
             "rate(minikv_fsync_duration_seconds_sum[5m]) / rate(minikv_fsync_duration_seconds_count[5m])",
         )],
     ),
@@ -134,9 +134,9 @@ const TOPICS: [Topic; 12] = [
         "Node",
         &["minikv_"],
         &[
-            ("The node takes no requests", "minikv_ready == 0"),
+            ("The node is not ready", "minikv_ready == 0"),
             (
-                "Less than a tenth of the disk is free",
+                "Less than 10% of the disk is free",
                 "minikv_disk_free_bytes / minikv_disk_capacity_bytes < 0.1",
             ),
         ],
@@ -161,7 +161,7 @@ pub fn page() -> String {
     let mut page = format!("# Metrics\n\n{}\n\n{HEAD}", super::NOTE);
     for (number, (title, _, queries)) in TOPICS.iter().enumerate() {
         page.push_str(&format!("\n## {title}\n\n"));
-        page.push_str("| metric | type | labels | meaning |\n|---|---|---|---|\n");
+        page.push_str("| Metric | Type | Labels | Description |\n|---|---|---|---|\n");
         for metric in metrics
             .iter()
             .filter(|metric| topic_of(metric) == Some(number))
