@@ -21,20 +21,22 @@ use crate::serve::credentials::{self, CredentialsFile};
 
 /// The region that most clients have when none is set.
 const DEFAULT_REGION: &str = "us-east-1";
+/// Set on each flag, because `next_help_heading` would also apply to a command's own flags that follow.
+const HEADING: &str = "Server";
 
 /// Flags of every command that talks to a server.
 #[derive(Args, Clone, Debug, Default)]
-#[command(next_help_heading = "Server")]
 pub struct TargetArgs {
     /// Address of the S3 port, such as http://127.0.0.1:9000 [env: MINIKV_ENDPOINT, AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL]
-    #[arg(long, value_name = "URL")]
+    #[arg(long, help_heading = HEADING, value_name = "URL")]
     pub endpoint: Option<String>,
     /// Address of the HTTP port, such as http://127.0.0.1:9001 [env: MINIKV_HTTP_ENDPOINT]
-    #[arg(long, value_name = "URL")]
+    #[arg(long, help_heading = HEADING, value_name = "URL")]
     pub http_endpoint: Option<String>,
     /// Access key [env: MINIKV_ROOT_ACCESS_KEY, AWS_ACCESS_KEY_ID]
     #[arg(
         long,
+        help_heading = HEADING,
         value_name = "KEY",
         requires = "secret_key",
         allow_hyphen_values = true
@@ -43,16 +45,17 @@ pub struct TargetArgs {
     /// Secret key [env: MINIKV_ROOT_SECRET_KEY, AWS_SECRET_ACCESS_KEY]
     #[arg(
         long,
+        help_heading = HEADING,
         value_name = "SECRET",
         requires = "access_key",
         allow_hyphen_values = true
     )]
     pub secret_key: Option<String>,
     /// Trust only this CA (a PEM file) for HTTPS [env: AWS_CA_BUNDLE]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, help_heading = HEADING, value_name = "FILE")]
     pub ca_cert: Option<PathBuf>,
     /// Read the server's address and credentials from this data directory [env: MINIKV_DATA_DIR]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, help_heading = HEADING, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 }
 
