@@ -145,7 +145,7 @@ await step(page, "sign-in succeeds only with the correct secret key", async () =
   await page.getByLabel("Access key").fill(root.access_key);
   await page.getByLabel("Secret key").fill("wrong-secret");
   await page.getByRole("button", { name: "Sign in" }).click();
-  await page.getByText("do not belong together").waitFor();
+  await page.getByText("Incorrect access key or secret key").waitFor();
   await isAccessible(page, "sign in");
   await signIn(page, root);
   const kept = await page.evaluate(() => JSON.stringify({ ...localStorage, ...sessionStorage, cookie: document.cookie }));

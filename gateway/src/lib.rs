@@ -1,10 +1,9 @@
-//! The gateway: speaks S3 and HTTP, and stores nothing itself.
+//! The gateway and the `minikv` command: serves the S3, key-value and admin APIs, and stores their data through `minikv-core`.
 //!
 //! ```text
 //!   cli -> serve -> grpc -> {s3, http} -> kv -> ops -> trace -> outbound -> tenancy -> {auth, store, config} -> object
 //! ```
-//! Each folder uses only those to its right. `object` is pure; only `s3` knows S3's wire types; only `store` knows how the
-//! core is reached.
+//! Each module imports only those to its right. `object` is pure, and only `s3` uses the types of the `s3s` library.
 
 pub mod auth;
 #[allow(

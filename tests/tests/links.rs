@@ -81,7 +81,7 @@ fn every_test_that_the_page_of_threats_names_exists() {
     let (threats, _) = page.split_once("## Not covered").unwrap();
     let rows = threats.lines().filter(|line| line.starts_with("| "));
     let rows: Vec<&str> = rows
-        .filter(|line| !line.starts_with("| threat |"))
+        .filter(|line| !line.starts_with("| Threat |"))
         .collect();
     assert!(rows.len() > 30, "the table is found");
     for row in rows {

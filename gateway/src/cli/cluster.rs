@@ -71,7 +71,7 @@ enum What {
     Recover(recover::RecoverArgs),
     /// Finalize an upgrade: allow the nodes to write formats that the older minikv cannot read
     #[command(
-        after_help = "Examples:\n  minikv cluster upgrade\n\nRun this command after all nodes have been upgraded. A cluster finalizes automatically one day after its last node is upgraded; a single node does not. Until the upgrade is finalized, you can roll back to the older minikv."
+        after_help = "Examples:\n  minikv cluster upgrade\n\nRun this command after all nodes have been upgraded. A cluster finalizes automatically one day after its last node is upgraded; a single node does so when a request needs a newer feature. Until the upgrade is finalized, you can roll back to the older minikv."
     )]
     Upgrade {
         #[command(flatten)]

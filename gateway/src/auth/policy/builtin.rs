@@ -26,19 +26,19 @@ const ALL_BUCKETS: &str = "arn:aws:s3:::*";
 const ROWS: [Row; 7] = [
     (
         "readonly",
-        "lists buckets and objects, reads objects, their versions and all settings",
+        "List buckets and objects; read objects, versions and all settings",
         &["s3:Get*", "s3:List*"],
         ALL_BUCKETS,
     ),
     (
         "readwrite",
-        "does everything with buckets, objects and the policies of buckets",
+        "Full access to buckets, objects and bucket policies",
         &["s3:*"],
         ALL_BUCKETS,
     ),
     (
         "writeonly",
-        "uploads objects, also in parts, and lists or reads none",
+        "Upload objects, including multipart uploads; no listing or reading",
         &[
             "s3:PutObject",
             "s3:AbortMultipartUpload",
@@ -49,7 +49,7 @@ const ROWS: [Row; 7] = [
     ),
     (
         "tenant-admin",
-        "as readwrite, manages the users, keys and policies of its tenant, and sees its usage and its audit trail",
+        "As readwrite; also manage the tenant's users, keys and policies, and read its usage and audit trail",
         &[
             "s3:*",
             "minikv:ManageUsers",
@@ -61,7 +61,7 @@ const ROWS: [Row; 7] = [
     ),
     (
         "operator",
-        "runs the cluster and sets quotas; sees no bucket and no object",
+        "Manage the cluster and quotas; no access to buckets or objects",
         &[
             "minikv:ReadStatus",
             "minikv:ManageCluster",
@@ -72,11 +72,11 @@ const ROWS: [Row; 7] = [
     ),
     (
         "diagnostics",
-        "reads the state of the cluster and changes nothing",
+        "Read the cluster's status",
         &["minikv:ReadStatus"],
         "*",
     ),
-    ("admin", "does everything", &["*"], "*"),
+    ("admin", "Full access", &["*"], "*"),
 ];
 
 pub static ALL: LazyLock<Vec<Builtin>> = LazyLock::new(|| {

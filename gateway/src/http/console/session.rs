@@ -269,7 +269,7 @@ async fn let_in(
         // The same for both, as nobody has to know which keys there are.
         AuthError::UnknownKey(_) | AuthError::Signature => (
             "SignInFailed",
-            "this access key and this secret key do not belong together".to_owned(),
+            "Incorrect access key or secret key.".to_owned(),
         ),
         cause => access::refused(&cause),
     })?;
