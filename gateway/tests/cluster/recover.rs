@@ -74,6 +74,8 @@ async fn a_node_that_waits_for_a_majority_takes_the_command() {
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     let put = known.put(&cluster.any().s3(), "k", 100).await;
     assert!(put.unwrap().ok().is_some());
+    // The write needed only two nodes, which may be the two that are about to be lost.
+    cluster.equal().await;
     (0..3).for_each(|node| cluster.kill(node));
     let mut last = cluster.setups[2].clone();
     let http = format!("127.0.0.1:{}", free_port());
