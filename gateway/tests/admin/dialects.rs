@@ -27,7 +27,7 @@ fn dialect_of(dir: &Path, name: &str) -> String {
 fn policy_keeps_the_dialect_that_it_was_created_with() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     ok(dir, &["bucket", "create", "app"]);
     std::fs::write(dir.join("app.json"), OBJECTS_OF_APP).unwrap();
     ok(dir, &["policy", "put", "of-aws", "app.json"]);
@@ -77,7 +77,7 @@ fn policy_keeps_the_dialect_that_it_was_created_with() {
     );
 
     server.stop();
-    let server = Server::start(dir, &["--minio-policy-dialect", "aws"]);
+    let server = Server::start_node(dir, &["--minio-policy-dialect", "aws"]);
     for name in ["of-minio", "later"] {
         assert_eq!(put_as_mc(dir, &server, name, OBJECTS_OF_APP).0, 200);
     }
@@ -91,7 +91,7 @@ fn policy_keeps_the_dialect_that_it_was_created_with() {
 fn admin_actions_of_minio_cannot_be_granted_by_a_user_who_lacks_them() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     let boss = Key::of_new_user(dir, "boss", "tenant-admin");
     for (action, status) in [("admin:CreateUser", 200), ("kms:*", 200), ("admin:*", 403)] {
         let policy = format!(r#"{{"Statement":[{{"Effect":"Allow","Action":["{action}"]}}]}}"#);
@@ -105,7 +105,7 @@ fn admin_actions_of_minio_cannot_be_granted_by_a_user_who_lacks_them() {
 fn key_policy_in_minios_dialect_does_not_widen_list_buckets() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     let only_names =
         r#"{"Statement":{"Effect":"Allow","Action":"s3:ListAllMyBuckets","Resource":"*"}}"#;
     std::fs::write(dir.join("names.json"), only_names).unwrap();

@@ -6,20 +6,15 @@ use super::{World, ask, basic};
 
 /// Creates a tenant with one user, and a file `value` to store.
 fn tenant_user(world: &World, tenant: &str, own_names: bool) -> Key {
-    std::fs::write(world.dir().join("value"), "1").unwrap();
-    let post = |path: &str, body: serde_json::Value| {
-        let (status, response) = world
-            .root
-            .ask(&world.server, "POST", path, &body.to_string());
-        assert_eq!(status, 200, "{response}");
-        response
-    };
-    let new_tenant = serde_json::json!({ "name": tenant, "own_names": own_names });
-    post("/admin/v1/tenants", new_tenant);
-    let user = serde_json::json!({ "name": "u", "tenant": tenant, "policies": ["readwrite"] });
-    post("/admin/v1/users", user);
-    let key = serde_json::json!({ "user": "u", "tenant": tenant });
-    Key::of(&post("/admin/v1/access-keys", key))
+    let dir = world.dir();
+    std::fs::write(dir.join("value"), "1").unwrap();
+    let mut create = vec!["tenant", "create", tenant];
+    create.extend(own_names.then_some("--own-names"));
+    ok(dir, &create);
+    let in_tenant = |args: &[&str]| ok(dir, &[args, &["--tenant", tenant]].concat());
+    in_tenant(&["user", "create", "u", "--policy", "readwrite"]);
+    let key = in_tenant(&["access-key", "create", "--user", "u", "--json"]);
+    Key::of(&serde_json::from_str(&key).unwrap())
 }
 
 fn with_key<'a>(key: &'a Key, args: &[&'a str]) -> Vec<&'a str> {
