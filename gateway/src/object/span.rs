@@ -1,8 +1,8 @@
-//! Spans of time, as people write them: `250ms`, `30s`, `5m`, `12h`, `7d`, `2w`.
+//! Human-readable durations: `250ms`, `30s`, `5m`, `12h`, `7d`, `2w`.
 
 use std::time::Duration;
 
-/// Milliseconds, by unit. The longer name of two with the same end comes first.
+/// Milliseconds per unit. If two units share a suffix, the longer one comes first.
 const UNITS: [(&str, u64); 6] = [
     ("ms", 1),
     ("s", 1_000),
@@ -12,7 +12,7 @@ const UNITS: [(&str, u64); 6] = [
     ("w", 7 * 86_400_000),
 ];
 
-/// `None` if it is no whole number with a unit.
+/// Returns `None` unless the text is a whole number followed by a unit.
 pub fn parse(text: &str) -> Option<Duration> {
     let (unit, ms) = UNITS.iter().find(|(unit, _)| text.ends_with(unit))?;
     let number = text.strip_suffix(unit)?;
@@ -21,7 +21,7 @@ pub fn parse(text: &str) -> Option<Duration> {
     Some(Duration::from_millis(number.checked_mul(*ms)?))
 }
 
-/// In the largest unit of which it has at least two, rounded down.
+/// Formats the duration, rounded down, in the largest unit that gives a value of at least two.
 pub fn text(span: Duration) -> String {
     let ms = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
     let mut units = UNITS.iter().rev();
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_is_told_in_few_digits() {
+    fn duration_is_formatted_with_few_digits() {
         for (seconds, said) in [
             (0, "0ms"),
             (1, "1000ms"),
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_is_a_number_and_a_unit() {
+    fn duration_is_parsed_from_a_number_and_a_unit() {
         for (text, ms) in [
             ("250ms", 250),
             ("30s", 30_000),

@@ -4,16 +4,16 @@
 //!   x-amz-tagging: a=1&b=2   --.
 //!   <Tag><Key>a</Key>…       ---+--> checked --> bytes that the core keeps beside a version
 //! ```
-//! Always true: keys are unique and within S3's limits; no tags encode to no bytes.
+//! Always true: keys are unique and within S3's limits; an empty tag set encodes to zero bytes.
 
 use bytes::Bytes;
 use prost::Message;
 
 use super::record::RecordError;
 
-/// Longest key, in UTF-16 units, as S3 counts.
+/// Maximum key length, in UTF-16 code units as in S3.
 const MAX_KEY: usize = 128;
-/// Longest value.
+/// Maximum value length.
 const MAX_VALUE: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,12 +44,12 @@ impl Tagged {
 pub enum TagError {
     #[error("{} tags cannot be greater than {}", .0.name(), .0.max())]
     TooMany(Tagged),
-    /// Empty, too long, or with characters that tags cannot have.
+    /// Empty, too long, or contains invalid characters.
     #[error(
         "The TagKey you have provided is invalid: it must have 1 to 128 letters, digits, spaces and _ . : / = + - @"
     )]
     Key,
-    /// Too long, or with characters that tags cannot have.
+    /// Too long, or contains invalid characters.
     #[error(
         "The TagValue you have provided is invalid: it must have at most 256 letters, digits, spaces and _ . : / = + - @"
     )]
@@ -59,7 +59,7 @@ pub enum TagError {
     /// Keys that begin with `aws:` are reserved.
     #[error("System tags cannot be added/updated by requester")]
     System,
-    /// The header is no query string, or has a key twice.
+    /// The header is not a valid query string, or repeats a key.
     #[error(
         "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without tag name duplicates."
     )]
@@ -92,7 +92,7 @@ impl Tags {
         Ok(Tags(pairs))
     }
 
-    /// They were checked when they were written.
+    /// Skips validation, because the tags were validated when they were written.
     pub(super) fn stored(pairs: Vec<(String, String)>) -> Tags {
         Tags(pairs)
     }
@@ -131,7 +131,7 @@ impl Tags {
         self.to_wire().encode_to_vec().into()
     }
 
-    /// They were checked when they were written.
+    /// Skips validation, because the tags were validated when they were written.
     pub fn decode(bytes: &[u8]) -> Result<Tags, RecordError> {
         if bytes.is_empty() {
             return Ok(Tags::default());
@@ -161,7 +161,8 @@ impl Tags {
     }
 }
 
-/// Allows letters, digits and spaces of all scripts and a few signs. Lengths are in UTF-16 units, as in S3.
+/// Allows letters, digits and spaces in any script, plus a few symbols. Lengths are in UTF-16 code
+/// units, as in S3.
 fn fits(text: &str, max: usize) -> bool {
     let plain = |c: char| c.is_alphanumeric() || c == ' ' || "_.:/=+-@".contains(c);
     text.encode_utf16().count() <= max
@@ -171,7 +172,7 @@ fn fits(text: &str, max: usize) -> bool {
 }
 
 pub(super) mod wire {
-    //! The bytes. Numbers are final.
+    //! The stored format. Field numbers must never change.
 
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Tags {
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_are_kept_as_they_came() {
+    fn tags_round_trip_unchanged() {
         for list in [
             &[][..],
             &[("a", "")],
@@ -220,14 +221,14 @@ mod tests {
         assert!(Tags::decode(&[0xff]).is_err());
     }
 
-    /// The format is final.
+    /// The stored format must never change.
     #[test]
-    fn the_bytes_of_tags_never_change() {
+    fn tag_encoding_is_stable() {
         insta::assert_snapshot!(hex(&object(&[("a", "1"), ("b", "")]).unwrap().encode()), @"0a060a01611201310a030a0162");
     }
 
     #[test]
-    fn limits_are_those_of_s3() {
+    fn limits_match_s3() {
         let key = "k".repeat(128);
         let value = "v".repeat(256);
         assert!(object(&[(&key, &value)]).is_ok());

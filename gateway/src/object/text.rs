@@ -1,39 +1,39 @@
-//! Texts as people save them: with a byte-order mark, in UTF-16, with line ends of Windows or old Macs, with curly quotes.
+//! Normalizes text saved by editors: byte-order marks, UTF-16, Windows or classic Mac line endings,
+//! and curly quotes.
 //!
 //! ```text
-//!   bytes -> encoding -> line ends -> quotes that the syntax needs -> text
+//!   bytes -> encoding -> line endings -> straight quotes for the syntax -> text
 //! ```
 //! Always true:
-//! * a text that programs write, in UTF-8 with straight quotes, says what it said;
-//! * what stands inside a quoted value, a comment or between XML tags keeps its quotes and spaces;
-//! * no error shows a part of the text, which may hold a secret.
+//! * UTF-8 text with straight quotes, as programs generate it, keeps its meaning;
+//! * quotes and spaces inside a quoted value, in a comment or between XML tags are preserved;
+//! * errors never quote the text, because it may contain a secret.
 //!
-//! Elsewhere: whether the text means anything (the parser of its syntax).
+//! Elsewhere: whether the text is valid (the parser for its syntax).
 
 mod quotes;
 
 use std::borrow::Cow;
 
-/// What the text is written in.
+/// The syntax of the text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Syntax {
-    /// Every character stands for itself.
+    /// Every character is literal.
     Plain,
     Toml,
     Json,
     Xml,
 }
 
-/// Why a text is not read. The message says what to do.
+/// Why a text cannot be read. Each message says how to fix it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TextError {
     #[error(
-        "line {line} is not in UTF-8, probably because an editor saved the text in a code page of Windows; save it as UTF-8, \
-         or convert it: iconv -f WINDOWS-1252 -t UTF-8 OLD > NEW"
+        "line {line} is not valid UTF-8, probably because an editor saved it in a Windows code page; save it as UTF-8, or convert it: iconv -f WINDOWS-1252 -t UTF-8 OLD > NEW"
     )]
     NotUtf8 { line: usize },
     #[error(
-        "line {line} breaks off inside a character of UTF-16, so a part of the text is missing; save it again, as UTF-8"
+        "line {line} ends in the middle of a UTF-16 character, so part of the text is missing; save it again as UTF-8"
     )]
     BrokenUtf16 { line: usize },
     #[error(
@@ -41,21 +41,20 @@ pub enum TextError {
     )]
     Utf32,
     #[error(
-        "line {line} has a zero byte, so this is not a text; give the text itself, saved as UTF-8"
+        "line {line} contains a NUL byte, so the input is not text; provide plain text saved as UTF-8"
     )]
     Binary { line: usize },
     #[error(
-        "line {line} has a value that begins with one kind of quotation mark and ends with another; write straight ones (\") \
-         on both sides"
+        "line {line} has a value with mismatched quotation marks; use straight quotes (\") on both sides"
     )]
     MixedQuotes { line: usize },
 }
 
-/// Reads a text, whatever editor saved it.
+/// Decodes and normalizes text, regardless of which editor saved it.
 pub fn read(bytes: &[u8], syntax: Syntax) -> Result<Cow<'_, str>, TextError> {
     let text = decode(bytes)?;
     if syntax == Syntax::Xml {
-        // Its parser knows all line ends, and a key may have a zero byte.
+        // The XML parser handles all line endings, and a key may contain a NUL byte.
         return quotes::straighten(text, syntax);
     }
     if let Some(at) = text.find('\0') {
@@ -71,7 +70,7 @@ fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
         [0xff, 0xfe, rest @ ..] => return utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => return utf16(rest, u16::from_be_bytes),
         [0xef, 0xbb, 0xbf, rest @ ..] => rest,
-        // Some programs leave the mark out. No text in UTF-8 begins like this.
+        // Some programs omit the byte-order mark. UTF-8 text never starts like this.
         [first, 0, ..] if *first != 0 => return utf16(bytes, u16::from_le_bytes),
         [0, second, ..] if *second != 0 => return utf16(bytes, u16::from_be_bytes),
         _ => bytes,
@@ -106,7 +105,7 @@ fn broken_after(text: &str) -> TextError {
     }
 }
 
-/// The number of the line, from 1.
+/// The 1-based line number of a byte offset.
 fn line_at(text: &[u8], at: usize) -> usize {
     let before = &text[..at];
     let ends = before.iter().enumerate().filter(|(at, byte)| match byte {

@@ -6,7 +6,7 @@
 //! ```text
 //!   base64url( 1 | first 16 bytes of HMAC-SHA256(key, purpose, bucket, prefix, delimiter, name) | name )
 //! ```
-//! Always true: a valid token was made by a gateway of this cluster for the same listing.
+//! Always true: a valid token was issued by a gateway of this cluster for the same listing.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
@@ -14,7 +14,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use subtle::ConstantTimeEq;
 
-/// Makes and verifies tokens; the same in every gateway of a cluster.
+/// Issues and verifies tokens. All gateways in a cluster use the same key.
 #[derive(Clone)]
 pub struct TokenKey([u8; 32]);
 
@@ -37,7 +37,7 @@ fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
     #[allow(clippy::expect_used, reason = "HMAC takes keys of any length")]
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     for part in parts {
-        // With lengths, so that different fields cannot give the same bytes.
+        // Length-prefix each field so that different fields cannot produce the same bytes.
         mac.update(&(part.len() as u64).to_le_bytes());
         mac.update(part);
     }
@@ -45,7 +45,7 @@ fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
 }
 
 impl TokenKey {
-    /// Derived from a secret that all gateways of the cluster know.
+    /// Derives the key from a secret shared by all gateways in the cluster.
     pub fn derive(secret: &[u8]) -> TokenKey {
         TokenKey(mac(secret, &[b"minikv continuation tokens"]))
     }
@@ -71,7 +71,7 @@ impl TokenKey {
         BASE64URL.encode(bytes)
     }
 
-    /// The name after which the token's page starts; `None`: the token is not valid.
+    /// Returns the name after which the next page starts, or `None` if the token is invalid.
     pub fn open(&self, listing: Listing<'_>, token: &str) -> Option<Vec<u8>> {
         let bytes = BASE64URL.decode(token).ok()?;
         let (version, rest) = bytes.split_first()?;
@@ -94,7 +94,7 @@ mod tests {
     };
 
     #[test]
-    fn a_token_opens_only_where_it_was_given_out() {
+    fn token_is_valid_only_for_its_own_listing() {
         let key = TokenKey::derive(b"secret");
         let token = key.seal(LISTING, b"a/name");
         assert_eq!(key.open(LISTING, &token).unwrap(), b"a/name");
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_with_any_bit_changed_is_refused() {
+    fn token_with_any_flipped_bit_is_rejected() {
         let key = TokenKey::derive(b"secret");
         let bytes = BASE64URL.decode(key.seal(LISTING, b"name")).unwrap();
         for bit in 0..bytes.len() * 8 {

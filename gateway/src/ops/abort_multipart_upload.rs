@@ -1,7 +1,7 @@
 //! AbortMultipartUpload: deletes an open upload and its parts.
 //!
-//! Always true: afterwards the upload is not open. So one that ended before is aborted without an error, as in S3: clients repeat
-//! the call, and some abort what they have completed.
+//! Always true: afterward the upload is not open. As in S3, aborting an upload that has already
+//! ended succeeds, because clients retry the call and some abort uploads that they have completed.
 
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;

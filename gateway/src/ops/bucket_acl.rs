@@ -1,6 +1,7 @@
-//! The ACL of a bucket, and its ownership controls, which say whether ACLs have an effect.
+//! A bucket's ACL, and its ownership controls, which determine whether ACLs apply.
 //!
-//! Always true: a bucket whose ACL lets others in does not disable ACLs, so nobody is shut out unnoticed.
+//! Always true: ACLs cannot be disabled while the bucket's ACL grants access to others, so no one
+//! loses access silently.
 
 use parking_lot::Mutex;
 
@@ -14,7 +15,7 @@ use crate::ops::{Missing, OpContext, OpError};
 use crate::store::Store;
 use crate::tenancy::bucket::BucketRef;
 
-/// The canonical id of the bucket's owner, and the ACL.
+/// Returns the bucket owner's canonical ID and the ACL.
 pub async fn get_bucket_acl(
     ctx: &OpContext,
     caller: &Caller,
@@ -27,7 +28,7 @@ pub async fn get_bucket_acl(
     Ok((bucket.owner.clone(), acl))
 }
 
-/// Replaces the ACL. Where ACLs are disabled, only what is true anyway succeeds.
+/// Replaces the ACL. If ACLs are disabled, only an ACL that changes nothing is accepted.
 pub async fn put_bucket_acl(
     ctx: &OpContext,
     caller: &Caller,
@@ -64,7 +65,7 @@ pub async fn put_bucket_acl(
     .await
 }
 
-/// An error if the ownership controls were deleted. Every new bucket has them.
+/// Fails if the ownership controls were deleted. Every new bucket has them.
 pub async fn get_ownership_controls(
     ctx: &OpContext,
     caller: &Caller,
@@ -74,7 +75,7 @@ pub async fn get_ownership_controls(
     ownership_of(&settings_of(&bucket)?).ok_or(OpError::NotConfigured(Missing::OwnershipControls))
 }
 
-/// `None`: they were deleted.
+/// Returns `None` if the ownership controls were deleted.
 pub(super) fn ownership_of(settings: &BucketSettings) -> Option<Ownership> {
     let ownership = settings.ownership;
     let ownership = ownership.unwrap_or(Ownership::BucketOwnerEnforced);
@@ -100,7 +101,7 @@ pub async fn put_ownership_controls(
         }
         settings.no_ownership_controls = ownership.is_none();
         let new = ownership.unwrap_or(Ownership::BucketOwnerEnforced);
-        // Once there were ACLs, objects may have one.
+        // If ACLs were ever enabled, objects may still have one.
         if new.has_acls() || settings.ownership.is_some() {
             settings.ownership = Some(new);
         }
@@ -109,7 +110,8 @@ pub async fn put_ownership_controls(
     .await
 }
 
-/// Every node must know ACLs before a bucket has them: an older one would let nobody in, and lose them.
+/// Every node must support ACLs before a bucket can use them. An older node would ignore their
+/// grants and lose them.
 pub(super) async fn check_cluster(
     store: &Store,
     ownership: Option<Ownership>,
@@ -120,18 +122,17 @@ pub(super) async fn check_cluster(
     need_version(store, ownership.name()).await
 }
 
-/// Nodes of older versions lose settings that they do not know.
+/// Older nodes drop settings that they do not recognize.
 pub(super) async fn need_version(store: &Store, what: &str) -> Result<(), OpError> {
     match store.kv().can_replace_tags().await {
         true => Ok(()),
         false => Err(OpError::Request(format!(
-            "{what} needs cluster version 4, which this cluster does not have yet: once all nodes run the newer minikv, `minikv cluster \
-             upgrade` raises it"
+            "{what} needs cluster version 4, which this cluster has not reached: upgrade minikv on all nodes, then run `minikv cluster upgrade`"
         ))),
     }
 }
 
-/// Changes the settings, unless they rule it out at that moment.
+/// Changes the settings, unless `how` rejects the change given their current values.
 async fn change_if(
     bucket: &Opened<'_>,
     how: impl Fn(&mut BucketSettings) -> Result<(), OpError> + Send + Sync,

@@ -20,7 +20,7 @@ pub async fn get_bucket_logging(
     Ok(settings_of(&bucket)?.logging)
 }
 
-/// `None` turns it off.
+/// `None` disables logging.
 pub async fn put_bucket_logging(
     ctx: &OpContext,
     caller: &Caller,
@@ -36,8 +36,9 @@ pub async fn put_bucket_logging(
     change_settings(&bucket, |settings| settings.logging = logging.clone()).await
 }
 
-/// What the tenant calls the target: a bucket of its own that the caller may write to. Which of this is not so is not said, since names
-/// of other tenants' buckets are not told.
+/// Returns the tenant's name for the target, which must be a bucket in the same tenant that the
+/// caller may write to. The error does not say which condition failed, to avoid revealing other
+/// tenants' bucket names.
 async fn find_target(
     ctx: &OpContext,
     caller: &Caller,

@@ -1,6 +1,7 @@
-//! The policy of a bucket: who may use it besides its owner.
+//! Bucket policies: who besides the owner may use a bucket.
 //!
-//! Always true: a policy is checked whole when it is put, and binds every request that begins after the answer.
+//! Always true: a policy is fully validated when it is set, and applies to every request that
+//! starts after the response.
 
 use minikv_core::kv::POLICY_DIALECTS;
 
@@ -13,7 +14,7 @@ use crate::ops::bucket_settings::{change_settings, settings_of};
 use crate::ops::{Missing, OpContext, OpError, door};
 use crate::tenancy::bucket::BucketRef;
 
-/// In JSON, as it was put.
+/// Returns the policy JSON as it was submitted.
 pub async fn get_bucket_policy(
     ctx: &OpContext,
     caller: &Caller,

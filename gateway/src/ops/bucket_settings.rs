@@ -1,7 +1,8 @@
-//! Settings of a bucket: PutBucketVersioning; Get, Put and Delete of its tags, its CORS rules, its default encryption, its
-//! compression and its block of public access.
+//! Bucket settings: PutBucketVersioning, and Get, Put and Delete for tags, CORS rules, default
+//! encryption, compression and the public access block.
 //!
-//! Always true: a change is answered after every group knows it, so that no later write follows the old settings.
+//! Always true: a change is acknowledged only after every group has it, so no later write uses the
+//! old settings.
 
 use minikv_core::kv::{BLOCKED_ENCRYPTION, ClusterVersion};
 use parking_lot::Mutex;
@@ -56,7 +57,8 @@ pub async fn put_bucket_tagging(
     change_settings(&bucket, |settings| settings.tags = tags.clone()).await
 }
 
-/// Changes the tags of a bucket. Of two changes at a time, the later one sees the earlier.
+/// Updates a bucket's tags. Of two concurrent updates, the later one sees the result of the
+/// earlier.
 pub async fn change_bucket_tagging(
     ctx: &OpContext,
     caller: &Caller,
@@ -103,7 +105,7 @@ pub async fn put_bucket_cors(
 /// A bucket's encryption configuration. The default is that of a bucket without one.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct BucketEncryption {
-    /// For writes that ask for none.
+    /// Applies to writes that do not request encryption.
     pub default: Option<BucketDefault>,
     /// `BlockedEncryptionTypes`: whether new objects with SSE-C are rejected.
     pub blocks_customer_keys: Option<bool>,
@@ -122,7 +124,8 @@ pub async fn get_bucket_encryption(
     })
 }
 
-/// Replaces the encryption configuration. An unknown key is refused here, before every later write would fail.
+/// Replaces the encryption configuration. An unknown key is rejected here, because it would make
+/// every later write fail.
 pub async fn put_bucket_encryption(
     ctx: &OpContext,
     caller: &Caller,
@@ -145,7 +148,7 @@ pub async fn put_bucket_encryption(
     .await
 }
 
-/// What new objects of a bucket are compressed with.
+/// The codec used to compress new objects in a bucket.
 pub async fn get_bucket_compression(
     ctx: &OpContext,
     caller: &Caller,
@@ -155,7 +158,7 @@ pub async fn get_bucket_compression(
     bucket.codec()
 }
 
-/// Existing objects stay as they are.
+/// Existing objects are not affected.
 pub async fn put_bucket_compression(
     ctx: &OpContext,
     caller: &Caller,
@@ -166,7 +169,7 @@ pub async fn put_bucket_compression(
     change_settings(&bucket, |settings| settings.compression = codec).await
 }
 
-/// An error unless it was set.
+/// Fails if no public access block is set.
 pub async fn get_public_access_block(
     ctx: &OpContext,
     caller: &Caller,
@@ -190,8 +193,9 @@ pub async fn put_public_access_block(
     change_settings(&bucket, |settings| settings.public_access_block = block).await
 }
 
-/// The CORS rules of a bucket, without a permission check: browsers ask before they sign anything. `access_key`: the one that the request
-/// names, since a tenant's bucket names may be its own.
+/// Returns a bucket's CORS rules without a permission check, because browsers send unsigned
+/// preflight requests. `access_key` is the key in the request, needed because a tenant may have its
+/// own bucket namespace.
 pub async fn cors_rules(
     ctx: &OpContext,
     access_key: Option<&str>,
@@ -224,7 +228,7 @@ pub(super) async fn change_settings(
 ) -> Result<(), OpError> {
     settings_of(bucket)?;
     change(bucket, move |facts| {
-        // Decoded again for each attempt: another setting may have changed meanwhile.
+        // Decode on every attempt, because another setting may have changed concurrently.
         if let Ok(mut settings) = BucketSettings::decode(&facts.settings) {
             how(&mut settings);
             facts.settings = settings.encode();
@@ -237,7 +241,7 @@ pub(super) fn settings_of(bucket: &Bucket) -> Result<BucketSettings, OpError> {
     BucketSettings::decode(&bucket.settings).map_err(|error| damaged_settings(bucket, error))
 }
 
-/// Fails if the bucket was deleted meanwhile, even if a new one has its name.
+/// Fails if the bucket was deleted in the meantime, even if a new bucket has the same name.
 pub(super) async fn change(
     bucket: &Opened<'_>,
     how: impl Fn(&mut Bucket) + Send,

@@ -1,8 +1,9 @@
 //! CompleteMultipartUpload: the listed parts become the object.
 //!
-//! The upload has a counter that rises with each part. The parts are read at one counter value, the client's list is checked
-//! against them, and the core completes the upload only if the counter is still the same; otherwise it all starts again.
-//! A client that did not get the answer may send the same list again, and gets the same answer.
+//! The upload has a counter that increases with each part. The parts are read at one counter value
+//! and the client's list is validated against them. The core completes the upload only if the
+//! counter is unchanged; otherwise the operation starts over. A client that missed the response can
+//! resend the same list and gets the same response.
 
 use crate::auth::caller::Caller;
 use crate::object::checksum::Checksum;
@@ -27,11 +28,11 @@ pub struct CompleteMultipartUpload {
     pub bucket: BucketRef,
     pub key: String,
     pub upload: String,
-    /// The parts, in order.
+    /// The parts, in ascending order.
     pub parts: Vec<ListedPart>,
-    /// Of the whole object.
+    /// Applies to the whole object.
     pub claims: WholeClaims,
-    /// The client's key of an SSE-C upload. It may be left out; a wrong one is refused.
+    /// The client's key for an SSE-C upload. It is optional, but a wrong key is rejected.
     pub customer_key: Option<CustomerKey>,
     /// Checked when the write is applied.
     pub conditions: Conditions,
@@ -41,11 +42,11 @@ pub struct CompleteMultipartUpload {
 pub struct CompleteReply {
     /// With `-N`, without quotes.
     pub etag: String,
-    /// Of the whole.
+    /// Checksum of the whole object.
     pub checksum: Option<Checksum>,
     /// How it is encrypted, if it is.
     pub guard: Option<Guard>,
-    /// None while the bucket never had versioning.
+    /// `None` if the bucket has never had versioning.
     pub version: Option<VersionName>,
     /// `x-amz-expiration`: when a lifecycle rule deletes it.
     pub expiration: Option<String>,
@@ -89,11 +90,11 @@ pub async fn complete_multipart_upload(
         }
     }
     Err(OpError::Unavailable(
-        "parts of this upload keep arriving while it is completed".to_owned(),
+        "cannot complete the upload because its parts keep changing".to_owned(),
     ))
 }
 
-/// `None`: parts arrived meanwhile.
+/// Returns `None` if parts arrived in the meantime.
 async fn attempt(
     ctx: &OpContext,
     bucket: &Opened<'_>,
@@ -164,7 +165,7 @@ async fn attempt(
         )
         .await;
     Ok(match done.map_err(failed)? {
-        // Another list completed it meanwhile.
+        // A concurrent request completed it with a different part list.
         Completed::Done { etag: then, .. } if then != etag => {
             let upload = request.upload.clone();
             return Err(OpError::NoSuchUpload { upload });
@@ -203,7 +204,8 @@ fn stored_part(part: Part) -> Result<StoredPart, OpError> {
     })
 }
 
-/// The upload is not open. If the same list completed it before, this repeats that answer.
+/// Handles an upload that is not open. If it was completed with the same part list, repeats that
+/// response.
 async fn completed_before(
     bucket: &Opened<'_>,
     key: &ObjectKey,
@@ -238,7 +240,7 @@ async fn completed_before(
             etag: then,
             ..
         }) if then == etag => written,
-        // Another list completed it, or it was aborted.
+        // It was completed with a different part list, or aborted.
         Ok(Completed::Done { .. } | Completed::PartsChanged) => return Err(none()),
         Err(error @ KvError::Refused(_)) => {
             return Err(OpError::kv(error, &bucket.name, key.as_str()).of_upload(&request.upload));

@@ -1,8 +1,9 @@
-//! CopyObject: a version of one key becomes the newest version of another, or of itself.
+//! CopyObject: a version of one key becomes the newest version of another key, or of the same key.
 //!
-//! If source and target share a vshard (a copy onto itself always does), the core shares the chunks and no byte moves.
-//! Otherwise the bytes are read, verified and written again. Encrypted bytes are shared only if the master key stays the
-//! same; its newest version wraps the data key again, so a copy onto itself follows a key rotation.
+//! If source and target are in the same shard (always true for a copy onto itself), the core shares
+//! the chunks and no data moves. Otherwise the data is read, verified and rewritten. Encrypted data
+//! is shared only if the master key is the same. The data key is then rewrapped with the newest
+//! version of the master key, so copying an object onto itself picks up a key rotation.
 
 use bytes::Bytes;
 
@@ -55,11 +56,11 @@ pub struct CopyObject {
     pub record: ObjectRecord,
     /// None: the copy has the tags of its source.
     pub tags: Option<Tags>,
-    /// Of the copy; the source's ACL is not copied.
+    /// The copy's ACL. The source's is not copied.
     pub acl: acl::Asked,
-    /// Of the copy; the source's lock is not copied.
+    /// The copy's lock. The source's is not copied.
     pub lock: Lock,
-    /// Of the copy; the source's encryption is not copied.
+    /// The copy's encryption. The source's is not copied.
     pub encryption: Asked,
     /// `x-amz-checksum-algorithm`: the copy gets a checksum of this algorithm.
     pub algorithm: Option<Algorithm>,
@@ -77,9 +78,9 @@ pub struct CopyReply {
     pub record: ObjectRecord,
     /// How it is encrypted, if it is.
     pub guard: Option<Guard>,
-    /// None while the target's bucket never had versioning.
+    /// `None` if the target bucket has never had versioning.
     pub version: Option<VersionName>,
-    /// None while the source's bucket never had versioning.
+    /// `None` if the source bucket has never had versioning.
     pub source_version: Option<VersionName>,
     /// `x-amz-expiration` of the copy.
     pub expiration: Option<String>,
@@ -131,7 +132,7 @@ async fn attempt(
         None if !source.new.tags.is_empty() => without_mark_tag(&tags_of(source_bucket, &source)?),
         _ => Tags::default(),
     };
-    // To copy tags is to read them there and to set them here.
+    // Copying tags requires permission to read them on the source and to set them on the target.
     let tagged;
     let new = match copied.is_empty() {
         true => new,
@@ -217,7 +218,7 @@ async fn attempt(
     })
 }
 
-/// The bucket of a copy's source, where the caller may read it.
+/// Authorizes the caller to read the source of a copy.
 pub(super) async fn permit_source<'a>(
     target: &Opened<'a>,
     source: &'a CopySource,
@@ -231,8 +232,8 @@ pub(super) async fn permit_source<'a>(
     VersionAccess::find_source(target, actions, named).await
 }
 
-/// The source and its record. Checks the client's key and the conditions; one that does not hold is 412 in a copy, never
-/// 304.
+/// Returns the source version and its record, after checking the client's key and the conditions.
+/// In a copy, a failed condition is always 412, never 304.
 pub(super) async fn find_source(
     ctx: &OpContext,
     access: &VersionAccess<'_>,
@@ -282,7 +283,7 @@ struct Target<'a> {
     conditions: Conditions,
 }
 
-/// Copies without moving bytes; `None`: the core cannot.
+/// Copies without moving data. Returns `None` if the core cannot do so.
 async fn share(
     source: &Version,
     target: &Target<'_>,
@@ -311,7 +312,7 @@ async fn share(
     }
 }
 
-/// Copies by writing the bytes that were read. They are hashed again, so the ETag is that of these bytes.
+/// Copies by rewriting the data. It is hashed again, so the ETag matches the bytes written.
 async fn rewrite(
     content: Content,
     target: Target<'_>,

@@ -25,12 +25,13 @@ pub struct CreateBucketCall {
     pub tags: Tags,
 }
 
-/// S3's first region, where creating one's own bucket again is no error.
+/// S3's original region, where recreating a bucket that you already own succeeds.
 const FORGIVING_REGION: &str = "us-east-1";
 
-/// Creates a bucket in the caller's tenant. Answers after every group knows it.
+/// Creates a bucket in the caller's tenant. Returns after every group knows about it.
 ///
-/// Many programs create their bucket at each start. In `us-east-1` that succeeds if the bucket has all that the call asks for.
+/// Many programs create their bucket on every start. In `us-east-1` that succeeds if the existing
+/// bucket has every requested setting.
 pub async fn create_bucket(
     ctx: &OpContext,
     caller: &Caller,
@@ -106,7 +107,7 @@ pub async fn create_bucket(
     }
 }
 
-/// A bucket under the name by which the caller knows it.
+/// Returns the bucket with the name that the caller uses for it.
 fn called(bucket: Bucket, name: &str) -> Bucket {
     Bucket {
         name: name.to_owned(),
@@ -114,7 +115,8 @@ fn called(bucket: Bucket, name: &str) -> Bucket {
     }
 }
 
-/// Whether an existing bucket has the lock, ownership, ACL and tags that the call asks for. What it does not mention may be there.
+/// Whether an existing bucket has the requested lock, ownership, ACL and tags. Settings that the
+/// request omits are ignored.
 fn has_all(bucket: &Bucket, request: &CreateBucketCall) -> Result<bool, OpError> {
     let settings = settings_of(bucket)?;
     let lock = !request.lock || bucket.lock.is_some();

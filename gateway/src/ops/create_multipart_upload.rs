@@ -1,4 +1,5 @@
-//! CreateMultipartUpload: headers, tags, lock and encryption of the object; its parts follow.
+//! CreateMultipartUpload: sets the object's headers, tags, lock and encryption. The parts are
+//! uploaded afterward.
 
 use crate::auth::caller::Caller;
 use crate::auth::facts::UPLOAD_HEADERS;
@@ -37,7 +38,7 @@ pub struct CreateMultipartUpload {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateUploadReply {
     pub upload: String,
-    /// None unless the client named an algorithm.
+    /// `None` unless the client specified an algorithm.
     pub checksum: Option<(Algorithm, Kind)>,
     /// How it is encrypted, if it is.
     pub guard: Option<Guard>,
@@ -84,7 +85,7 @@ pub async fn create_multipart_upload(
             checksum: None,
             owner,
             encryption: guarded.map(|guarded| guarded.of(0)),
-            // Each part follows the bucket's setting at its upload.
+            // Each part uses the bucket's compression setting at the time it is uploaded.
             compression: None,
             labels: request.labels,
         },

@@ -1,7 +1,8 @@
 //! The default bucket: where a caller's bare keys (keys without a bucket name) are stored.
 //!
-//! It is `kv` for the default tenant and for tenants with bucket names of their own, and `kv-ACCOUNT` for other tenants. A
-//! tenant that owns `kv` keeps using it, and the default tenant then uses `kv-ACCOUNT` too.
+//! It is `kv` for the default tenant and for tenants with their own bucket namespace, and
+//! `kv-ACCOUNT` for other tenants. A tenant that owns `kv` keeps using it, and the default tenant
+//! then uses `kv-ACCOUNT` too.
 //!
 //! Always true:
 //! * the default bucket never belongs to another tenant;
@@ -49,7 +50,8 @@ pub async fn default_bucket(ctx: &OpContext, caller: &Caller) -> Result<DefaultB
     Ok(DefaultBucket { name, exists })
 }
 
-/// Whether a write of this caller may create `kv` implicitly. Other callers would take the name from root.
+/// Whether a write by this caller may create `kv` implicitly. Other callers would take the name
+/// from root.
 pub fn defaults_to_kv(who: &Principal) -> bool {
     who.own_names.is_some() || (who.tenant == DEFAULT_TENANT && who.role != Role::User)
 }
@@ -60,7 +62,7 @@ pub fn private_default_bucket(who: &Principal) -> String {
     if who.role != Role::User {
         return name;
     }
-    // Users of the config file own their buckets individually, even within one tenant.
+    // Users defined in the config file own their buckets individually, even within one tenant.
     format!("{name}-{}", hex(&Sha256::digest(who.canonical_id())[..4]))
 }
 

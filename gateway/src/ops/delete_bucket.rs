@@ -1,5 +1,6 @@
-//! DeleteBucket: deletes a bucket that has no versions and no delete markers. Its open uploads, which most clients do not show, go with
-//! it. Of a PUT, or the completion of an upload, and a DeleteBucket at the same time, one fails.
+//! DeleteBucket: deletes a bucket that has no versions or delete markers. Its open uploads, which
+//! most clients do not show, are deleted with it. If DeleteBucket races with a PUT or an upload
+//! completion, one of the two fails.
 
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;

@@ -1,4 +1,5 @@
-//! DeleteObject: deletes the newest version (with versioning it gets a delete marker), or a named version for good.
+//! DeleteObject: deletes the newest version (with versioning, by adding a delete marker), or
+//! permanently deletes a specific version.
 
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;
@@ -18,17 +19,17 @@ pub struct DeleteObject {
     pub version: Option<String>,
     /// Checked when the delete is applied.
     pub conditions: Conditions,
-    /// Deletes a version even if a retention of mode GOVERNANCE protects it.
+    /// Deletes a version even if it is under GOVERNANCE retention.
     pub bypass_governance: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DeleteReply {
-    /// A delete marker was made, or deleted.
+    /// A delete marker was created or deleted.
     pub marker: bool,
-    /// Of the new delete marker, or of the deleted version.
+    /// The ID of the new delete marker or of the deleted version.
     pub version: Option<String>,
-    /// Of the new delete marker.
+    /// The revision of the new delete marker.
     pub revision: Option<Revision>,
 }
 
@@ -47,7 +48,7 @@ pub async fn delete_object(
     delete_one(&visit, target, request.bypass_governance).await
 }
 
-/// Deletes one key, if the caller may.
+/// Deletes one key, if the caller is authorized.
 pub(super) async fn delete_one(
     bucket: &Visit<'_>,
     target: DeleteTarget,

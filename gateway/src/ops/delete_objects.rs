@@ -1,4 +1,5 @@
-//! DeleteObjects: up to 1000 independent deletes, each decided by itself. It is not a transaction: some may fail.
+//! DeleteObjects: up to 1000 independent deletes, each authorized separately. It is not a
+//! transaction, so some may fail.
 
 use futures::StreamExt;
 
@@ -10,7 +11,7 @@ use crate::store::Conditions;
 use crate::tenancy::bucket::BucketRef;
 
 pub const MAX_KEYS: usize = 1_000;
-/// Concurrent deletes of one call: enough to share fsyncs, few enough to leave room for other calls.
+/// Concurrent deletes per call: enough to share fsyncs, but few enough not to starve other calls.
 const AT_ONCE: usize = 64;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -32,7 +33,7 @@ pub struct DeleteTarget {
 
 pub struct DeleteOutcome {
     pub key: String,
-    /// As the request named it.
+    /// As given in the request.
     pub version: Option<String>,
     pub result: Result<DeleteReply, OpError>,
 }
@@ -45,7 +46,7 @@ pub async fn delete_objects(
 ) -> Result<Vec<DeleteOutcome>, OpError> {
     if request.targets.is_empty() || request.targets.len() > MAX_KEYS {
         return Err(OpError::Request(format!(
-            "A delete names 1 to {MAX_KEYS} keys, this one {}",
+            "A delete request must list 1 to {MAX_KEYS} keys, but this one lists {}",
             request.targets.len()
         )));
     }

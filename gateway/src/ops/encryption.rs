@@ -1,9 +1,11 @@
-//! Encryption keys of a call: which one encrypts a write, and which one decrypts a read.
+//! Selects the key that encrypts a write or decrypts a read.
 //!
 //! Always true:
-//! * a request gets the encryption it asks for, or an error; one that asks for none gets the bucket's default;
-//! * a client's key (SSE-C) is required where the object needs one, and refused everywhere else;
-//! * random keys and salts are drawn here, new ones for each attempt to write; `object/encryption` is pure.
+//! * a request gets the encryption it specifies, or an error; if it specifies none, it gets the
+//!   bucket's default;
+//! * a client key (SSE-C) is required if the object needs one, and rejected otherwise;
+//! * random keys and salts are generated here, fresh for each write attempt; `object/encryption` is
+//!   pure.
 
 use minikv_core::env::random;
 use zeroize::Zeroizing;
@@ -59,7 +61,8 @@ impl Guarded {
     }
 }
 
-/// Encryption of a new object, as the request or else the bucket says. `None`: it is not encrypted.
+/// The encryption of a new object, from the request or else the bucket's default. `None` means
+/// unencrypted.
 pub(super) fn guard(
     ctx: &OpContext,
     bucket: &Opened<'_>,
@@ -186,7 +189,8 @@ pub(super) fn rewrap(
     Ok(Some(again.of(sealed.plain)))
 }
 
-/// Checks the client's key, or that none came, against the object. Unwraps the data key only for SSE-C.
+/// Validates the client's key, or its absence, against the object. Unwraps the data key only for
+/// SSE-C.
 pub(super) fn check(
     ctx: &OpContext,
     version: &Version,
@@ -219,7 +223,7 @@ pub(super) fn unwrap(
         Guard::Customer => EncryptionError::WrongKey.into(),
         _ => OpError::Damaged {
             object: String::from_utf8_lossy(key).into_owned(),
-            what: "its data key does not open under its master key: the record was changed"
+            what: "its data key cannot be decrypted with its master key: the record was modified"
                 .to_owned(),
         },
     })

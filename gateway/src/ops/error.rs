@@ -1,6 +1,7 @@
-//! Why a call failed. Each variant is one answer of S3.
+//! Operation errors. Each variant maps to one S3 error response.
 //!
-//! Always true: a failed call changed nothing. `Unknown` is the exception: its write may or may not have happened.
+//! Always true: a failed call changed nothing, except for `Unknown`, whose write may or may not
+//! have happened.
 
 use std::future::Future;
 
@@ -23,12 +24,12 @@ use crate::store::payload::PayloadError;
 use crate::store::{IntakeError, KvError, Refusal};
 use crate::tenancy::identity::NotConfirmed;
 
-/// A delete marker in place of the object that was asked for.
+/// A delete marker found instead of the requested object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Marker {
-    /// None while the bucket never had versioning.
+    /// `None` if the bucket has never had versioning.
     pub version: Option<VersionName>,
-    /// When it was made, ms since 1970.
+    /// Creation time, in ms since 1970.
     pub modified_ms: u64,
 }
 
@@ -56,7 +57,7 @@ pub enum OpError {
     /// The version was overwritten or deleted before its bytes were read. `while_replaced` looks it up again.
     #[error("The object was replaced while it was read. Please try again.")]
     Replaced,
-    /// A delete marker was asked for by its own id.
+    /// A delete marker was requested by its version ID.
     #[error("The specified method is not allowed against this resource.")]
     MarkerAsked { marker: Marker },
     #[error(
@@ -113,30 +114,30 @@ pub enum OpError {
     #[error(transparent)]
     Policy(#[from] PolicyError),
     #[error(
-        "Access Denied: this policy makes the bucket public, and its PublicAccessBlock forbids that (BlockPublicPolicy)"
+        "Access Denied: this policy makes the bucket public, which the bucket's PublicAccessBlock forbids (BlockPublicPolicy)"
     )]
     PublicPolicyBlocked,
     #[error(
-        "Access Denied: this ACL lets in everybody, and the bucket's PublicAccessBlock forbids that (BlockPublicAcls)"
+        "Access Denied: this ACL grants public access, which the bucket's PublicAccessBlock forbids (BlockPublicAcls)"
     )]
     PublicAclBlocked,
     #[error(
-        "The bucket does not allow ACLs: the only one is its owner's FULL_CONTROL, not {0}. PutBucketOwnershipControls with ObjectWriter enables them"
+        "The bucket does not allow ACLs: only the owner's FULL_CONTROL is accepted, not {0}. To enable ACLs, call PutBucketOwnershipControls with ObjectWriter"
     )]
     AclsDisabled(String),
     #[error(
-        "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting: put the ACL `private` first"
+        "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting: set the ACL to `private` first"
     )]
     BucketHasAcl,
     #[error(
-        "The bucket does not allow ACLs: x-amz-acl: public-read needs a bucket policy that allows {action} of {resource} to everybody"
+        "The bucket does not allow ACLs: x-amz-acl: public-read needs a bucket policy that allows {action} on {resource} for everyone"
     )]
     NotPublic {
         action: &'static str,
         resource: String,
     },
     #[error(
-        "The target bucket for logging does not exist, belongs to another tenant than the logged bucket, or you may not write to it: {target}"
+        "The target bucket for logging does not exist, belongs to a different tenant than the source bucket, or you may not write to it: {target}"
     )]
     LogTarget { target: String },
     #[error(transparent)]
@@ -145,23 +146,23 @@ pub enum OpError {
     NotConfigured(Missing),
     #[error("The continuation token provided is incorrect")]
     Token,
-    /// Of a watch.
-    #[error("changes after this token are not kept any more")]
+    /// The token of a watch has expired.
+    #[error("changes after this token are no longer retained")]
     TokenTooOld,
-    #[error("The quota of this bucket or tenant is used up")]
+    #[error("The quota of this bucket or tenant has been exceeded")]
     QuotaExceeded,
     #[error("Access Denied because object protected by object lock.")]
     Locked,
-    #[error("The upload made no progress for too long and was given up")]
+    #[error("The upload was abandoned because it made no progress for too long")]
     StageGone,
-    #[error("The disk is too full to take new data: {0}")]
+    #[error("Not enough free disk space to store new data: {0}")]
     NoRoom(String),
-    #[error("The service cannot answer now, nothing was changed. Please try again: {0}")]
+    #[error("The service is unavailable and nothing was changed. Please try again: {0}")]
     Unavailable(String),
     #[error("Please reduce your request rate: {0}")]
     SlowDown(String),
     #[error(
-        "Whether the write happened could not be learned. Please read before you write again: {0}"
+        "The outcome of the write is unknown. Read the object before you write it again: {0}"
     )]
     Unknown(String),
     #[error("{object} is damaged on disk and has no other copy: {what}")]
@@ -182,7 +183,7 @@ impl OpError {
         }
     }
 
-    /// An error of the core about a key, or about the bucket if `key` is empty.
+    /// Converts a core error about a key, or about the bucket if `key` is empty.
     pub fn kv(error: KvError, bucket: &str, key: &str) -> OpError {
         match error {
             KvError::Refused(refusal) => OpError::refused(refusal, bucket, key),
@@ -201,7 +202,7 @@ impl OpError {
         }
     }
 
-    /// An error of the core about a version that was looked up before.
+    /// Converts a core error about a version that was looked up earlier.
     pub fn reading(error: KvError, bucket: &str, key: &str) -> OpError {
         match error {
             KvError::Refused(Refusal::NoSuchVersion) => OpError::Replaced,
@@ -235,7 +236,7 @@ impl OpError {
             Refusal::Forbidden => OpError::Denied,
             Refusal::NoLock => LockError::NoLock.into(),
             Refusal::LockNeedsVersions => LockError::VersionsLocked.into(),
-            // Refusals of calls that the gateway does not make.
+            // These come only from calls that the gateway does not make.
             other => OpError::Request(other.to_string()),
         }
     }
@@ -249,7 +250,7 @@ impl OpError {
         }
     }
 
-    /// Puts the upload's id into `NoSuchUpload`.
+    /// Adds the upload ID to `NoSuchUpload`.
     pub fn of_upload(self, upload: &str) -> OpError {
         match self {
             OpError::NoSuchUpload { .. } => OpError::NoSuchUpload {
@@ -260,11 +261,11 @@ impl OpError {
     }
 }
 
-/// Attempts of `while_replaced`.
+/// The maximum number of attempts in `while_replaced`.
 const MAX_READS: usize = 32;
 
-/// Repeats a read whose version was replaced between look-up and reading. A key that is overwritten all the time always
-/// exists, so its readers must not get a 404.
+/// Retries a read whose version was replaced between the lookup and the read. A key that is
+/// constantly overwritten always exists, so its readers must not get a 404.
 pub(super) async fn while_replaced<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, OpError>
 where
     F: Future<Output = Result<T, OpError>>,
@@ -276,6 +277,6 @@ where
         }
     }
     Err(OpError::Unavailable(
-        "the object is replaced faster than it can be read".to_owned(),
+        "the object is being overwritten faster than it can be read".to_owned(),
     ))
 }

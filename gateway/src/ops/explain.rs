@@ -1,9 +1,9 @@
-//! Why may somebody do something, or why not? And what would allow it?
+//! Explains why a caller is allowed or denied an action, and what would allow it.
 //!
 //! Always true:
-//! * the answer is that of a request: the door decides both, with the same function;
-//! * what would allow something is tried before it is told;
-//! * a bucket's policy is quoted only to who may read it.
+//! * the result matches that of a real request, because both use the same authorization function;
+//! * a remedy is tested before it is suggested;
+//! * a bucket policy is quoted only to callers that may read it.
 
 use std::sync::Arc;
 
@@ -21,13 +21,14 @@ use crate::auth::policy::{Dialect, Policy, builtin};
 use crate::auth::principal::{Principal, Role, account_number};
 use crate::tenancy::bucket::BucketRef;
 
-/// A request that nobody sends.
+/// A hypothetical request.
 pub struct Asked<'a> {
-    /// Who would send it.
+    /// The caller that would send it.
     pub caller: &'a Caller,
-    /// How commands name that user: `--user alice --tenant acme`. Empty: it is none of the directory.
+    /// The CLI arguments that select that user: `--user alice --tenant acme`. Empty if the user is
+    /// not in the directory.
     pub named: &'a str,
-    /// Who wants to know.
+    /// The caller that requests the explanation.
     pub by: &'a Caller,
     pub action: Action,
     pub bucket: Option<&'a str>,
@@ -36,28 +37,28 @@ pub struct Asked<'a> {
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Explained {
-    /// Whether a request would be let in at this moment.
+    /// Whether the request would be allowed now.
     pub allowed: bool,
     pub reason: Ground,
-    /// The policy of the user that decided.
+    /// The user policy that determined the result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// The statement that decided: its number, from 1.
+    /// The 1-based number of the statement that determined the result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statement: Option<usize>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sid: Option<String>,
-    /// The dialect of the user's policy that decided.
+    /// The dialect of the user policy that determined the result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dialect: Option<Dialect>,
-    /// The reason in words.
+    /// A human-readable reason.
     pub because: String,
-    /// What would allow it.
+    /// A change that would allow the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instead: Option<String>,
 }
 
-/// What a decision rests on.
+/// The basis of a decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ground {
@@ -67,15 +68,15 @@ pub enum Ground {
     BucketPolicy,
     /// The ACL of the bucket or of the object.
     Acl,
-    /// The access key has a policy of its own.
+    /// The access key has its own policy.
     KeyPolicy,
-    /// Temporary credentials were made with a policy.
+    /// The temporary credentials were issued with a session policy.
     SessionPolicy,
     PublicAccessBlock,
     /// The settings of the bucket cannot be read.
     Damage,
     NoSuchBucket,
-    /// The user or its key is disabled, or has ended.
+    /// The user or its key is disabled or has expired.
     NotLetIn,
     /// No policy allows it.
     Nothing,
@@ -95,7 +96,7 @@ impl Explained {
         }
     }
 
-    /// No signature of this caller is accepted.
+    /// The caller cannot authenticate at all.
     pub fn not_let_in(because: String) -> Explained {
         Explained::new(false, Ground::NotLetIn, because)
     }
@@ -134,7 +135,8 @@ pub async fn explain(ctx: &OpContext, asked: Asked<'_>) -> Result<Explained, OpE
     let bucket = BucketRef::named(asked.bucket.unwrap_or_default());
     let visit = match door::find(ctx, caller, &bucket).await {
         Ok(visit) => visit,
-        // Nobody is told which buckets there are; whoever asks here has a key.
+        // Anonymous callers get `Denied` for a missing bucket. The caller requesting the
+        // explanation has a key, so it may be told.
         Err(OpError::NoSuchBucket { .. } | OpError::Denied) => {
             let words = format!("there is no bucket {} for this caller", bucket.name);
             return Ok(Explained::new(false, Ground::NoSuchBucket, words));
@@ -169,9 +171,9 @@ fn in_words(
         }
         Reason::Owner if asked.bucket.is_none() || asked.action == Action::CreateBucket => new(
             Ground::Owner,
-            "everybody who is named in the config file may do this",
+            "every user defined in the config file may do this",
         ),
-        Reason::Root | Reason::Owner => new(Ground::Owner, "the bucket is the caller's own"),
+        Reason::Root | Reason::Owner => new(Ground::Owner, "the caller owns the bucket"),
         Reason::UserPolicy(name, number) => {
             let member = caller.member.iter();
             let mut policies = member.flat_map(|member| &member.policies);
@@ -187,7 +189,7 @@ fn in_words(
             match allowed {
                 true => explained,
                 false => explained.instead(format!(
-                    "a Deny wins over every Allow: change that statement, or minikv policy detach {name} {}",
+                    "a Deny overrides every Allow: change that statement, or run minikv policy detach {name} {}",
                     asked.named
                 )),
             }
@@ -204,14 +206,14 @@ fn in_words(
             match allowed {
                 true => explained,
                 false => explained.instead(
-                    "a Deny wins over every Allow: change that statement of the bucket's policy",
+                    "a Deny overrides every Allow: change that statement of the bucket's policy",
                 ),
             }
         }
         Reason::Acl => new(Ground::Acl, "an ACL of the bucket or of the object allows it"),
         Reason::SessionPolicy => new(
             Ground::SessionPolicy,
-            "a policy with which the temporary credentials were made does not allow it",
+            "the session policy of the temporary credentials does not allow it",
         ),
         Reason::KeyPolicy => new(
             Ground::KeyPolicy,
@@ -223,11 +225,11 @@ fn in_words(
         )),
         Reason::PublicAccessBlock => new(
             Ground::PublicAccessBlock,
-            "the bucket's policy allows it to everybody, and its PublicAccessBlock forbids that (RestrictPublicBuckets)",
+            "the bucket's policy allows it for everyone, but the bucket's PublicAccessBlock forbids that (RestrictPublicBuckets)",
         )
-        .instead("a policy of the bucket that names who may, or no RestrictPublicBuckets"),
+        .instead("a bucket policy that names specific principals, or turning off RestrictPublicBuckets"),
         Reason::Unreadable => new(Ground::Damage, "the settings of the bucket cannot be read")
-            .instead("the root key can put the policy of the bucket again"),
+            .instead("use the root key to set the bucket's policy again"),
         Reason::Nothing => {
             let explained = new(Ground::Nothing, "no policy allows it");
             match remedy(asked, caller, decide) {
@@ -238,7 +240,7 @@ fn in_words(
     }
 }
 
-/// What would allow something that nothing allows now.
+/// Suggests a change that would allow a request that no policy allows.
 fn remedy(
     asked: &Asked<'_>,
     caller: &Caller,
@@ -258,7 +260,7 @@ fn remedy(
             ));
         }
     }
-    // Users of the config file get nothing of the server itself.
+    // Users defined in the config file cannot be granted server-level actions.
     let bucket = asked
         .bucket
         .filter(|_| asked.action != Action::CreateBucket)?;
@@ -275,7 +277,7 @@ fn remedy(
         ),
     };
     let also = match caller.member {
-        Some(_) => ". The bucket is another tenant's, so a policy of the user must allow it, too",
+        Some(_) => ". The bucket belongs to another tenant, so one of the user's policies must allow it too",
         None => "",
     };
     Some(format!(
@@ -284,7 +286,7 @@ fn remedy(
     ))
 }
 
-/// How much a policy allows: the less, the better an answer it is.
+/// The number of actions that a policy can allow. A narrower policy is a better suggestion.
 fn rights(policy: &Policy) -> usize {
     let all = Action::ALL.iter();
     all.filter(|action| policy.can_allow(**action)).count()

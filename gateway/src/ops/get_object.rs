@@ -14,20 +14,20 @@ use crate::ops::{ObjectHead, OpContext, OpError};
 use crate::store::{Content, Version};
 use crate::tenancy::bucket::BucketRef;
 
-/// Of GetObject and HeadObject.
+/// The request for GetObject and HeadObject.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct GetObject {
     pub bucket: BucketRef,
     pub key: String,
     /// `?versionId=`.
     pub version: Option<String>,
-    /// What its conditions compare.
+    /// The value that the conditions compare.
     pub validator: Validator,
     /// `If-…`.
     pub conditions: ReadConditions,
     /// `Range`, if S3 understands it.
     pub range: Option<AskedRange>,
-    /// `If-Range`: the range counts only if this is still the version.
+    /// `If-Range`: the range applies only if the version still matches.
     pub if_range: Option<IfRange>,
     /// `?partNumber=`.
     pub part: Option<u32>,
@@ -35,7 +35,7 @@ pub struct GetObject {
     pub customer_key: Option<CustomerKey>,
 }
 
-/// By what a client tells versions of an object apart.
+/// The value that a client uses to distinguish versions of an object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Validator {
     #[default]

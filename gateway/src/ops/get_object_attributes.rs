@@ -19,7 +19,7 @@ pub struct GetObjectAttributes {
     pub key: String,
     /// `?versionId=`.
     pub version: Option<String>,
-    /// Asks for parts: those after this number, at most so many.
+    /// Requests parts: the part number to start after, and the maximum count.
     pub parts: Option<(u32, u32)>,
     /// The client's key, if the object is encrypted with SSE-C.
     pub customer_key: Option<CustomerKey>,
@@ -34,9 +34,9 @@ pub struct ObjectAttributes {
     pub modified_ms: u64,
     pub checksum: Option<Checksum>,
     pub labels: Labels,
-    /// None while the bucket never had versioning.
+    /// `None` if the bucket has never had versioning.
     pub version: Option<VersionName>,
-    /// None unless they were asked for and the object was uploaded in parts.
+    /// `None` unless parts were requested and the object is a multipart upload.
     pub parts: Option<PartsPage>,
 }
 

@@ -6,7 +6,7 @@ use crate::object::tags::Tags;
 use crate::ops::version::{VersionAccess, tags_of};
 use crate::ops::{OpContext, OpError, VersionName, VersionRef};
 
-/// The tags, and the version's name (`None` while the bucket never had versioning).
+/// Returns the tags and the version's name (`None` if the bucket has never had versioning).
 pub async fn get_object_tagging(
     ctx: &OpContext,
     caller: &Caller,

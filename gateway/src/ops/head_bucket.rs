@@ -1,5 +1,5 @@
-//! HeadBucket, and every other call that needs the bucket's facts alone: its location, its owner, settings that S3 has and
-//! minikv answers with a constant.
+//! HeadBucket, and all other calls that need only the bucket state: its location, its owner, and S3
+//! settings for which minikv returns a constant.
 
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;

@@ -14,28 +14,28 @@ use crate::ops::version::{Named, VersionAccess, part_record, parts_of, record_of
 use crate::ops::{GetObject, OpContext, OpError, VersionName};
 use crate::store::{Bucket, Lock, Part, Revision, Version};
 
-/// What the answer to a GET or HEAD says about an object.
+/// The object metadata in a GET or HEAD response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ObjectHead {
     /// Without quotes.
     pub etag: String,
-    /// Of the whole object, in bytes.
+    /// Size of the whole object in bytes.
     pub size: u64,
     /// Ms since 1970.
     pub modified_ms: u64,
     /// Headers, metadata, checksum.
     pub record: ObjectRecord,
-    /// None while the bucket never had versioning.
+    /// `None` if the bucket has never had versioning.
     pub version: Option<VersionName>,
     pub revision: Revision,
-    /// Number of parts, if one of them was asked for.
+    /// The number of parts, if a part was requested.
     pub parts: Option<u32>,
-    /// Of the part that was asked for.
+    /// The checksum of the requested part.
     pub part_checksum: Option<Checksum>,
-    /// Number of its tags.
+    /// The number of tags.
     pub tags: usize,
     pub lock: Lock,
-    /// It came by replication.
+    /// The object was written by replication.
     pub is_replica: bool,
     /// `x-amz-expiration`: when a lifecycle rule deletes it. Only the newest version has one.
     pub expiration: Option<String>,
@@ -52,7 +52,7 @@ pub async fn head_object(
     Ok(found.head)
 }
 
-/// Finds the bucket of a GET or HEAD.
+/// Resolves the bucket and authorizes a GET or HEAD.
 pub(super) async fn permit<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
@@ -71,7 +71,7 @@ pub(super) async fn permit<'a>(
 pub(super) struct FoundObject {
     pub version: Version,
     pub head: ObjectHead,
-    /// Looked up when one of them was asked for.
+    /// Loaded only if a part was requested.
     pub parts: Vec<Part>,
 }
 

@@ -1,6 +1,8 @@
-//! Get and Put of a bucket's lifecycle rules, and the headers that tell when a rule deletes an object or aborts an upload.
+//! Get and Put for a bucket's lifecycle rules, and the headers that report when a rule will delete
+//! an object or abort an upload.
 //!
-//! Always true: a request to a bucket without rules decodes nothing for them; unreadable rules fail no other call.
+//! Always true: requests to a bucket without rules pay no decoding cost, and unreadable rules do
+//! not fail other calls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,10 +21,11 @@ use crate::ops::door::{self, Opened};
 use crate::ops::{OpContext, OpError};
 use crate::tenancy::bucket::BucketRef;
 
-/// Buckets in the cache of decoded rules; it is emptied when it is full.
+/// The maximum number of buckets in the cache of decoded rules. The cache is cleared when it is
+/// full.
 const CACHED: usize = 1024;
 
-/// Of the 256 KiB of settings that the core keeps with a bucket.
+/// The rules' share of the 256 KiB of settings that the core stores per bucket.
 const MAX_BYTES: usize = 224 << 10;
 
 /// Decoded rules, with the bucket's epoch at that time.
@@ -39,8 +42,8 @@ pub async fn get_bucket_lifecycle(
     Ok(settings_of(&bucket)?.lifecycle)
 }
 
-/// Replaces or removes the rules of a bucket. After the answer the old ones delete nothing: the core refuses entries that
-/// were planned with an older epoch of the bucket.
+/// Replaces or removes a bucket's rules. After the response, the old rules delete nothing, because
+/// the core rejects entries planned with an older bucket epoch.
 pub async fn put_bucket_lifecycle(
     ctx: &OpContext,
     caller: &Caller,
@@ -55,7 +58,7 @@ pub async fn put_bucket_lifecycle(
     let bytes = alone.encode().len();
     if bytes > MAX_BYTES {
         return Err(OpError::Request(format!(
-            "The rules take up {bytes} bytes, and may take up {MAX_BYTES}: use fewer or shorter ones."
+            "The rules take up {bytes} bytes, but the limit is {MAX_BYTES}: use fewer or shorter rules."
         )));
     }
     change_settings(&bucket, |settings| {
@@ -82,7 +85,7 @@ pub(super) fn expiration(
 pub struct Abort {
     /// Ms since 1970.
     pub at_ms: u64,
-    /// As a header carries it.
+    /// The rule ID, encoded for a header.
     pub rule: String,
 }
 

@@ -22,7 +22,7 @@ pub struct ListBuckets {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct BucketsPage {
-    /// By name.
+    /// Sorted by name.
     pub buckets: Vec<Bucket>,
     /// For the next page.
     pub token: Option<String>,
@@ -30,7 +30,7 @@ pub struct BucketsPage {
 
 const MAX: i32 = 10_000;
 
-/// Those of all tenants that the caller may list.
+/// The buckets of all tenants that the caller may list.
 pub async fn all_buckets(ctx: &OpContext, caller: &Caller) -> Result<Vec<Bucket>, OpError> {
     let service = door::open_service(ctx, caller, Action::ListAllMyBuckets, None).await?;
     let mut all = service.store().kv().all_buckets().await;

@@ -1,4 +1,5 @@
-//! Metadata and tags in a listing, an extension of MinIO (`metadata=true`) that `mc find` and `mc mirror --preserve` rely on.
+//! Metadata and tags in a listing: a MinIO extension (`metadata=true`) that `mc find` and
+//! `mc mirror --preserve` rely on.
 //!
 //! Always true: a listing shows them only for objects whose metadata or tags the caller may read directly.
 

@@ -15,7 +15,7 @@ pub struct ListUploads {
     pub bucket: BucketRef,
     /// Only keys that start with this.
     pub prefix: String,
-    /// Keys are rolled up at the first of these after the prefix; empty: not.
+    /// Keys are rolled up at the first occurrence of this after the prefix. Empty disables rollup.
     pub delimiter: String,
     /// `key-marker`.
     pub key_marker: Option<String>,
@@ -25,28 +25,28 @@ pub struct ListUploads {
     pub max: Option<i32>,
 }
 
-/// An upload in the answer.
+/// An upload in the response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UploadLine {
     pub key: String,
     pub upload: String,
     /// Ms since 1970.
     pub created_ms: u64,
-    /// Canonical id of the one who created the upload.
+    /// Canonical ID of the user who created the upload.
     pub owner: String,
-    /// Of the object to come.
+    /// The labels of the resulting object.
     pub labels: Labels,
-    /// None unless the client named an algorithm.
+    /// `None` unless the client specified an algorithm.
     pub checksum: Option<(Algorithm, Kind)>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UploadsReply {
-    /// Page size: as asked for, at most 1000.
+    /// The requested page size, capped at 1000.
     pub max: u32,
-    /// In order.
+    /// Sorted.
     pub uploads: Vec<UploadLine>,
-    /// In order.
+    /// Sorted.
     pub prefixes: Vec<String>,
     /// Key and upload after which the next page starts.
     pub next: Option<(String, String)>,

@@ -18,7 +18,7 @@ pub struct ListVersions {
     pub bucket: BucketRef,
     /// Only keys that start with this.
     pub prefix: String,
-    /// Keys are rolled up at the first of these after the prefix; empty: not.
+    /// Keys are rolled up at the first occurrence of this after the prefix. Empty disables rollup.
     pub delimiter: String,
     /// `key-marker`.
     pub key_marker: Option<String>,
@@ -30,7 +30,7 @@ pub struct ListVersions {
     pub with_details: bool,
 }
 
-/// A version in the answer.
+/// A version in the response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VersionLine {
     pub key: Bytes,
@@ -53,16 +53,17 @@ pub struct VersionLine {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VersionsReply {
-    /// Page size: as asked for, at most 1000.
+    /// The requested page size, capped at 1000.
     pub max: u32,
     /// Canonical id of the bucket's owner.
     pub owner: String,
-    /// In order.
+    /// Sorted.
     pub versions: Vec<VersionLine>,
-    /// In order.
+    /// Sorted.
     pub prefixes: Vec<Bytes>,
-    /// Key and version after which the next page starts. In a versioned bucket a null version is named by its id: it may be
-    /// deleted before the next page is asked for, and the name `null` would then lead nowhere.
+    /// The key and version after which the next page starts. In a versioned bucket, a null version
+    /// is identified by its ID: it may be deleted before the next page is requested, and `null`
+    /// would then not resolve.
     pub next: Option<(String, Option<VersionName>)>,
 }
 

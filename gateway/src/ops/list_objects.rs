@@ -30,7 +30,7 @@ pub struct ListObjects {
     pub bucket: BucketRef,
     /// Only keys that start with this.
     pub prefix: String,
-    /// Keys are rolled up at the first of these after the prefix; empty: not.
+    /// Keys are rolled up at the first occurrence of this after the prefix. Empty disables rollup.
     pub delimiter: String,
     /// Where the page starts.
     pub start: Start,
@@ -40,7 +40,7 @@ pub struct ListObjects {
     pub with_details: bool,
 }
 
-/// A key in the answer.
+/// A key in the response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ObjectLine {
     pub key: Bytes,
@@ -58,15 +58,15 @@ pub struct ObjectLine {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ObjectsReply {
-    /// Page size: as asked for, at most 1000.
+    /// The requested page size, capped at 1000.
     pub max: u32,
     /// Canonical id of the bucket's owner.
     pub owner: String,
-    /// In order.
+    /// Sorted.
     pub objects: Vec<ObjectLine>,
-    /// In order.
+    /// Sorted.
     pub prefixes: Vec<Bytes>,
-    /// There is more.
+    /// More results follow.
     pub truncated: bool,
     /// For the next page of V2.
     pub next_token: Option<String>,

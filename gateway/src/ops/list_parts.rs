@@ -22,7 +22,7 @@ pub struct ListParts {
     pub max: Option<i32>,
 }
 
-/// A part in the answer.
+/// A part in the response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartLine {
     pub number: u32,
@@ -31,25 +31,25 @@ pub struct PartLine {
     pub size: u64,
     /// Ms since 1970.
     pub modified_ms: u64,
-    /// Of the upload's algorithm.
+    /// Uses the upload's checksum algorithm.
     pub checksum: Option<Checksum>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartsReply {
-    /// Page size: as asked for, at most 1000.
+    /// The requested page size, capped at 1000.
     pub max: u32,
-    /// As it was asked for.
+    /// The marker from the request.
     pub after: u32,
-    /// In order.
+    /// Sorted.
     pub parts: Vec<PartLine>,
-    /// There is more.
+    /// More results follow.
     pub truncated: bool,
-    /// Canonical id of the one who created the upload.
+    /// Canonical ID of the user who created the upload.
     pub owner: String,
-    /// Of the object to come.
+    /// The labels of the resulting object.
     pub labels: Labels,
-    /// None unless the client named an algorithm.
+    /// `None` unless the client specified an algorithm.
     pub checksum: Option<(Algorithm, Kind)>,
     /// When a lifecycle rule aborts it.
     pub abort: Option<Abort>,

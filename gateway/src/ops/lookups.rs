@@ -1,5 +1,5 @@
-//! Each call looks a thing up once, however much it then decides about it: a look-up is a linearizable read, the largest
-//! part of a small request.
+//! Tests that each call looks up each item only once, however many decisions depend on it. A lookup
+//! is a linearizable read, the largest cost of a small request.
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Debug;
@@ -27,7 +27,7 @@ use crate::store::{Conditions, Lock, LockMode, Lookups, Retention, Versioning};
 use crate::tenancy::bucket::BucketRef;
 
 const KEY: &str = "key";
-/// 2099: ahead of every run.
+/// A date in 2099, so always in the future.
 const LATER: u64 = 4_070_908_800_000;
 
 pub(super) struct World {
@@ -77,7 +77,7 @@ impl World {
         world
     }
 
-    /// What `call` looked up: buckets, versions, lists of parts, uploads.
+    /// Asserts the number of lookups that a call made: buckets, versions, part lists and uploads.
     fn looked<T: Debug>(&self, name: &str, reply: Result<T, OpError>, expected: [u32; 4]) -> T {
         let Lookups {
             buckets,
@@ -138,7 +138,7 @@ fn source(bucket: &str) -> CopySource {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_on_an_object_looks_each_thing_up_once() {
+async fn object_calls_look_up_each_item_once() {
     let world = World::start().await;
     let (ctx, who) = (&world.ctx, &world.who);
     let tags = Tags::of_header(vec![("a".into(), "1".into())]).unwrap();
@@ -234,7 +234,7 @@ async fn a_call_on_an_object_looks_each_thing_up_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_on_an_upload_looks_each_thing_up_once() {
+async fn upload_calls_look_up_each_item_once() {
     let world = World::start().await;
     let (ctx, who) = (&world.ctx, &world.who);
     put_bucket_compression(ctx, who, &bucket(), Some(Codec::Lz4))
@@ -298,7 +298,7 @@ async fn a_call_on_an_upload_looks_each_thing_up_once() {
     let completed = complete_multipart_upload(ctx, who, complete).await;
     world.looked("CompleteMultipartUpload", completed, [1, 0, 0, 1]);
 
-    // Compressed and encrypted: where its bytes lie, its parts say.
+    // The object is compressed and encrypted, so its parts are needed to locate its bytes.
     let read = get_object(ctx, who, get(KEY, None)).await;
     world.looked("GetObject", read.map(|reply| reply.head), [1, 1, 1, 0]);
     let read = get_object(ctx, who, get(KEY, Some(2))).await;
@@ -311,7 +311,7 @@ async fn a_call_on_an_upload_looks_each_thing_up_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_on_a_bucket_looks_it_up_once() {
+async fn bucket_calls_look_up_the_bucket_once() {
     let world = World::start().await;
     let (ctx, who) = (&world.ctx, &world.who);
     let other = BucketRef::named("other");
@@ -348,9 +348,10 @@ async fn a_call_on_a_bucket_looks_it_up_once() {
     world.node.shutdown(Duration::from_secs(5)).await;
 }
 
-/// Between the two look-ups of a GET another upload may replace the object. It is there all the time, so the GET begins anew.
+/// Another upload may replace the object between the two lookups of a GET. The key exists
+/// throughout, so the GET starts over.
 #[tokio::test(flavor = "multi_thread")]
-async fn parts_that_are_gone_since_their_version_was_looked_up_are_no_missing_object() {
+async fn parts_deleted_after_the_version_lookup_cause_a_retry_not_a_404() {
     let world = World::with(Limits {
         release_after: Duration::ZERO,
         ..Limits::default()

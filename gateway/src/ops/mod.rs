@@ -1,7 +1,7 @@
-//! One S3 call per file, each in the same order: permit, plan, stage, commit, reply.
+//! S3 operations, one per file. Each follows the same steps: authorize, plan, stage, commit, reply.
 //!
-//! Calls are typed and know nothing of HTTP or XML: `s3/` translates. A simulated client or another front end calls these
-//! functions directly.
+//! Operations are typed and independent of HTTP and XML, which `s3/` translates. A simulated client
+//! or another front end calls these functions directly.
 
 mod abort_multipart_upload;
 pub mod access_logs;
@@ -137,15 +137,15 @@ pub use watch_objects::{
     Changes, Endless, ObjectChange, ObjectWatch, WatchObjects, WatchToken, watch_objects,
 };
 
-/// The region that answers name when none is set.
+/// The region reported in responses if none is configured.
 const DEFAULT_REGION: &str = "us-east-1";
 
-/// What every call needs: store, keys, caches. Cheap to clone.
+/// The state that every operation needs: store, keys and caches. Cheap to clone.
 #[derive(Clone)]
 pub struct OpContext {
     inner: Arc<Inner>,
     region: Arc<str>,
-    /// Requests that are signed for another region are refused.
+    /// Requests signed for another region are rejected.
     needs_region: bool,
     rates: Arc<Rates>,
     default_ownership: Ownership,
@@ -200,7 +200,7 @@ impl OpContext {
         self
     }
 
-    /// The object ownership of a new bucket whose request names none.
+    /// The object ownership of a new bucket if the request does not specify one.
     pub fn default_ownership(&self) -> Ownership {
         self.default_ownership
     }
@@ -210,12 +210,12 @@ impl OpContext {
         self
     }
 
-    /// How fast callers may send requests.
+    /// The request rate limits.
     pub fn rates(&self) -> &Rates {
         &self.rates
     }
 
-    /// `Some`: requests that are signed for another region are refused.
+    /// With `Some`, requests signed for another region are rejected.
     pub fn in_region(mut self, region: Option<&str>) -> OpContext {
         if let Some(region) = region {
             (self.region, self.needs_region) = (region.into(), true);
@@ -237,7 +237,7 @@ impl OpContext {
         self.needs_region.then_some(&*self.region)
     }
 
-    /// The time by which signatures are judged, in seconds since 1970.
+    /// The time used to validate signatures, in seconds since 1970.
     pub fn now(&self) -> u64 {
         self.inner.vault.now_ms() / 1_000
     }
@@ -247,7 +247,7 @@ impl OpContext {
         self.inner.vault.now_ms()
     }
 
-    /// What was looked up since this was asked last.
+    /// The lookups made since the previous call.
     #[cfg(test)]
     pub(crate) fn take_lookups(&self) -> crate::store::Lookups {
         self.inner.vault.take_lookups()
@@ -258,12 +258,12 @@ impl OpContext {
         &self.inner.identities
     }
 
-    /// Where this server sends events to.
+    /// The targets that this server sends events to.
     pub fn outbound(&self) -> &Outbound {
         &self.inner.outbound
     }
 
-    /// Access keys, those of the directory only as far as they are remembered.
+    /// Access keys. Keys from the directory are included only if they are cached.
     pub fn keys(&self) -> &Arc<KeyStore> {
         &self.inner.keys
     }
@@ -278,7 +278,7 @@ impl OpContext {
         *self.inner.ring.write() = Arc::new(ring);
     }
 
-    /// Ends everybody who watches a bucket: the server stops.
+    /// Ends all bucket watches, for shutdown.
     pub fn end_watches(&self) {
         self.inner.vault.end_watches();
     }

@@ -1,6 +1,8 @@
-//! How every write of an object begins: may the caller do it, whose will the object be, and which ACL does it get?
+//! The first step of every object write: authorizes the caller and determines the object's owner
+//! and ACL.
 //!
-//! Always true: where ACLs are disabled, the bucket's owner owns all objects, and nothing is kept beside their tags.
+//! Always true: if ACLs are disabled, the bucket owner owns all objects and no ACL is stored with
+//! their tags.
 
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;
@@ -12,7 +14,7 @@ use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, Lock};
 use crate::tenancy::bucket::BucketRef;
 
-/// What a write wants, as far as it decides who may do it.
+/// The parts of a write request that affect authorization.
 pub(super) struct Wanted<'a> {
     pub bucket: &'a BucketRef,
     pub key: &'a str,
@@ -26,13 +28,13 @@ pub(super) struct Wanted<'a> {
 /// A key that the caller may write.
 pub(super) struct NewObject<'a> {
     pub bucket: Opened<'a>,
-    /// In its record; `None`, the usual case, stands for the bucket's owner.
+    /// Stored in the object's record. `None`, the usual case, means the bucket owner.
     pub owner: Option<String>,
-    /// Beside its tags.
+    /// Stored with the object's tags.
     pub acl: ObjectAcl,
 }
 
-/// Opens a key for writing an object.
+/// Authorizes writing an object to a key.
 pub(super) async fn open<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
@@ -42,13 +44,14 @@ pub(super) async fn open<'a>(
     open_in(visit, caller, wanted)
 }
 
-/// The same in a bucket that was found before.
+/// Like `open`, for a bucket that was already looked up.
 pub(super) fn open_in<'a>(
     visit: Visit<'a>,
     caller: &Caller,
     wanted: Wanted<'_>,
 ) -> Result<NewObject<'a>, OpError> {
-    // A write with tags needs permission to tag, one with a lock permission to lock, and one that deletes the key later to delete.
+    // Tags require permission to tag, a lock requires permission to lock, and a time to live
+    // requires permission to delete.
     let actions = Actions::from(Action::PutObject)
         .and_if(!wanted.tags.is_empty(), Action::PutObjectTagging)
         .and_if(wanted.lock.retention.is_some(), Action::PutObjectRetention)
@@ -92,13 +95,14 @@ pub(super) fn open_in<'a>(
     Ok(NewObject { bucket, owner, acl })
 }
 
-/// Who wrote it, if that is not the bucket's owner.
+/// The writer's ID, unless the writer is the bucket owner.
 fn writer(caller: &Caller, bucket: &Bucket) -> Option<String> {
     let is_other = caller.role != Role::Nobody && !caller.is_owner(&bucket.owner);
     is_other.then(|| caller.owner_id())
 }
 
-/// The account of a writer, if that is not the bucket's. Users of the config file are accounts of their own, and root is in all.
+/// The writer's account, unless it is the bucket's. Each user in the config file is its own
+/// account, and root belongs to all accounts.
 fn other_account(caller: &Caller, bucket: &Bucket, id: &str) -> Option<Owner> {
     let is_other = match caller.role {
         Role::Root | Role::Nobody => false,

@@ -1,6 +1,8 @@
-//! GetBucketNotificationConfiguration and PutBucketNotificationConfiguration: which targets are told of changes in a bucket.
+//! GetBucketNotificationConfiguration and PutBucketNotificationConfiguration: which targets are
+//! notified of changes in a bucket.
 //!
-//! Always true: a rule that is put begins at that moment, and one that was there before goes on from where it was.
+//! Always true: a new rule starts at the moment it is set, and an existing rule continues from its
+//! current position.
 
 use minikv_core::kv::ORIGINS;
 
@@ -20,7 +22,7 @@ pub async fn get_bucket_notification(
     Ok(settings_of(&bucket)?.notifications)
 }
 
-/// Replaces all rules of a bucket. The first one switches the feed of changes on.
+/// Replaces all rules of a bucket. The first rule enables the change feed.
 pub async fn put_bucket_notification(
     ctx: &OpContext,
     caller: &Caller,

@@ -1,6 +1,6 @@
-//! GetObjectAcl and PutObjectAcl: both need what is kept with a version alone, and no key to its bytes.
+//! GetObjectAcl and PutObjectAcl. Both need only a version's metadata, not its encryption key.
 //!
-//! Always true: an ACL changes while its version and its tags stay what they are.
+//! Always true: changing an ACL leaves the version and its tags unchanged.
 
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;
@@ -11,7 +11,7 @@ use crate::ops::version::{VersionAccess, acl_of, record_of, tags_of};
 use crate::ops::{OpContext, OpError, VersionRef};
 use crate::store::{KvError, Refusal, Version};
 
-/// The canonical id of the object's owner, and the ACL.
+/// Returns the object owner's canonical ID and the ACL.
 pub async fn get_object_acl(
     ctx: &OpContext,
     caller: &Caller,
@@ -29,7 +29,7 @@ pub async fn get_object_acl(
     Ok((owner, acl))
 }
 
-/// Replaces the ACL. Where ACLs are disabled, only what is true anyway succeeds.
+/// Replaces the ACL. If ACLs are disabled, only an ACL that changes nothing is accepted.
 pub async fn put_object_acl(
     ctx: &OpContext,
     caller: &Caller,

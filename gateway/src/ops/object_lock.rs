@@ -1,4 +1,5 @@
-//! PutObjectLockConfiguration and GetObjectLockConfiguration, and the checks of a write that locks its object.
+//! PutObjectLockConfiguration and GetObjectLockConfiguration, and the checks for a write that locks
+//! its object.
 //!
 //! Object lock needs a bucket with versioning enabled and is never turned off again. Its default retention can change, and
 //! applies to versions written later.
@@ -52,7 +53,7 @@ pub(super) fn needs_lock(bucket: &Bucket) -> Result<(), LockError> {
     bucket.lock.map(drop).ok_or(LockError::NoLock)
 }
 
-/// S3 requires a checksum with every object that will be locked. SDKs send one by themselves.
+/// S3 requires a checksum for every object that will be locked. SDKs send one automatically.
 pub(super) fn needs_checksum(
     bucket: &Bucket,
     lock: &Lock,
@@ -66,8 +67,8 @@ pub(super) fn needs_checksum(
     Ok(())
 }
 
-/// Bypassing governance needs permission. In a bucket without object lock there is nothing to bypass, and clients say it of every
-/// delete.
+/// Bypassing governance requires permission, except in a bucket without object lock: there is
+/// nothing to bypass, and clients set the flag on every delete.
 pub(super) fn with_bypass(actions: impl Into<Actions>, bypass: bool, bucket: &Bucket) -> Actions {
     let is_needed = bypass && bucket.lock.is_some();
     let actions: Actions = actions.into();

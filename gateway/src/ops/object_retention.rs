@@ -1,4 +1,4 @@
-//! Get and Put of an object's retention and of its legal hold: both protect one version from deletion.
+//! Get and Put for an object's retention and legal hold. Both protect one version from deletion.
 //!
 //! A put is checked when its entry is applied, against the version's lock and the time at that moment.
 

@@ -24,7 +24,8 @@ pub async fn public_access(
     Ok(PublicAccess::of(&bucket.name, bucket.rules()))
 }
 
-/// The public buckets among those that the caller may list, by name. For root, those of all tenants.
+/// The public buckets among those that the caller may list, keyed by name. For root, those of all
+/// tenants.
 pub async fn public_buckets(
     ctx: &OpContext,
     caller: &Caller,

@@ -34,7 +34,7 @@ pub struct PutObject {
     pub encryption: Asked,
     /// Checked when the write is applied.
     pub conditions: Conditions,
-    /// The object is deleted after this time, unless it is renewed. S3 has no such thing.
+    /// The object is deleted after this time unless it is renewed. S3 has no equivalent.
     pub ttl: Option<Duration>,
     pub payload: Payload,
 }
@@ -47,7 +47,7 @@ pub struct PutReply {
     pub size: u64,
     /// How it is encrypted, if it is.
     pub guard: Option<Guard>,
-    /// None while the bucket never had versioning.
+    /// `None` if the bucket has never had versioning.
     pub version: Option<VersionName>,
     pub revision: Revision,
     /// `x-amz-expiration`: when a lifecycle rule deletes it.
@@ -67,7 +67,7 @@ impl PutObject {
     }
 }
 
-/// An object whose bytes are stored. Nobody sees it before it is committed.
+/// An object whose data is stored. It is invisible until it is committed.
 pub(super) struct StoredObject {
     pub key: ObjectKey,
     pub new: NewVersion,

@@ -1,7 +1,8 @@
-//! PutObjectTagging and DeleteObjectTagging: replace or remove the tags of a version; its id stays the same.
+//! PutObjectTagging and DeleteObjectTagging: replace or remove the tags of a version. Its ID does
+//! not change.
 //!
-//! Which version is the newest is decided when the entry is applied. Nothing is read before, unless objects may have ACLs: those lie
-//! beside the tags, and stay.
+//! The newest version is determined when the entry is applied. Nothing is read first, unless
+//! objects may have ACLs, which are stored with the tags and must be preserved.
 
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;
@@ -12,7 +13,7 @@ use crate::ops::version::{VersionAccess, acl_of};
 use crate::ops::{OpContext, OpError, VersionName, VersionRef};
 use crate::store::{KvError, Refusal};
 
-/// Replaces the tags. Returns the version's name (`None` while the bucket never had versioning).
+/// Replaces the tags. Returns the version's name (`None` if the bucket has never had versioning).
 pub async fn put_object_tagging(
     ctx: &OpContext,
     caller: &Caller,
@@ -68,9 +69,9 @@ mod tests {
     use crate::store::TenantId;
     use crate::tenancy::bucket::BucketRef;
 
-    /// Between decision and write the bucket's owner shuts the door.
+    /// The bucket owner revokes access between the authorization and the write.
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_policy_on_tags_that_is_gone_allows_no_write_that_was_on_its_way() {
+    async fn deleting_a_tag_based_policy_rejects_an_in_flight_write() {
         let World { ctx, who, .. } = &World::start().await;
         let tags = Tags::of_header(vec![("open".into(), "yes".into())]).unwrap();
         let object = PutObject {

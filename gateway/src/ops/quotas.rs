@@ -1,4 +1,4 @@
-//! How much tenants and buckets store, and how much they may.
+//! Storage usage and quotas of tenants and buckets.
 
 use crate::auth::caller::Caller;
 use crate::auth::permit::Action;
@@ -7,7 +7,7 @@ use crate::ops::{OpContext, OpError, door};
 use crate::store::{AccountId, KvError, Limit, Store, TenantUsage, Usage};
 use crate::tenancy::tenant::is_system;
 
-/// Whose quota.
+/// The tenant or bucket that a quota applies to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Quotaed {
     Tenant(String),
@@ -25,7 +25,8 @@ fn failed(error: KvError) -> OpError {
     OpError::kv(error, "", "")
 }
 
-/// Of all tenants: the HTTP port acts as root for those whose policies allow it (`http::actions`).
+/// Only root may see all tenants. The HTTP port acts as root for callers whose policies allow it
+/// (`http::actions`).
 async fn open<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
@@ -40,13 +41,13 @@ async fn open<'a>(
     }
 }
 
-/// Without the tenant of the system, which keeps the audit trail.
+/// Removes the system tenant, which stores the audit trail.
 fn of_users(mut tenants: Vec<TenantUsage>) -> Vec<TenantUsage> {
     tenants.retain(|tenant| !is_system(&tenant.name));
     tenants
 }
 
-/// Of all tenants and their buckets, by name.
+/// The usage of all tenants and their buckets, sorted by name.
 pub async fn usage(ctx: &OpContext, caller: &Caller) -> Result<Vec<TenantUsage>, OpError> {
     let store = open(ctx, caller, Action::ReadUsage).await?;
     store
@@ -57,7 +58,7 @@ pub async fn usage(ctx: &OpContext, caller: &Caller) -> Result<Vec<TenantUsage>,
         .map_err(failed)
 }
 
-/// Of all tenants, without their buckets.
+/// The usage of all tenants, without their buckets.
 pub async fn usage_of_tenants(
     ctx: &OpContext,
     caller: &Caller,
@@ -67,7 +68,8 @@ pub async fn usage_of_tenants(
     all.map(of_users).map_err(failed)
 }
 
-/// Returns the quota after the change. What is there stays, even if it is more. `None`: there is no such tenant or bucket.
+/// Returns the updated quota, or `None` if the tenant or bucket does not exist. Existing data is
+/// kept even if it exceeds the limit.
 pub async fn put_quota(
     ctx: &OpContext,
     caller: &Caller,

@@ -1,9 +1,12 @@
-//! Keys in order with their revisions and, if wanted, their bytes. S3 has no such call; the key-value API does.
+//! Range reads for the key-value API: sorted keys with their revisions and, optionally, their
+//! values. S3 has no equivalent.
 //!
 //! Always true:
-//! * each key is shown as it was at some moment between request and answer; all that was acknowledged before is there;
-//! * a page with bytes has at most `MAX_PAGE_BYTES` of them and one value more, and says where the next one begins;
-//! * bytes are told only to who may read the key.
+//! * each key is shown as it was at some moment between request and response, and all previously
+//!   acknowledged writes are visible;
+//! * a page holds at most `MAX_PAGE_BYTES` of values plus one more value, and says where the next
+//!   page starts;
+//! * values are returned only to callers that may read the key.
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -22,11 +25,12 @@ use crate::ops::{GetObject, OpContext, OpError, WatchToken, get_object};
 use crate::store::{ListItem, ListRequest, Revision, Version};
 use crate::tenancy::bucket::BucketRef;
 
-/// Longer values are not in a page. A GET streams them.
+/// Larger values are omitted from a page. Use a GET to stream them.
 pub const MAX_VALUE_BYTES: u64 = 1 << 20;
-/// With one value more, and the names of 1000 keys, a page fits into 4 MiB: gRPC clients take no longer messages unless they are told to.
+/// With one more value and 1000 key names, a page fits in 4 MiB, the default message size limit of
+/// gRPC clients.
 const MAX_PAGE_BYTES: u64 = 7 << 18;
-/// Values that are read at a time.
+/// The number of values read concurrently.
 const AT_ONCE: usize = 4;
 
 /// Where a page begins.
@@ -34,7 +38,7 @@ const AT_ONCE: usize = 4;
 pub enum Begin {
     /// At this name, or at the first one after it.
     At(String),
-    /// Where the page before ended.
+    /// Where the previous page ended.
     Token(String),
 }
 
@@ -46,7 +50,7 @@ pub struct RangeObjects {
     pub begin: Begin,
     /// Only keys before this one.
     pub end: Option<String>,
-    /// At most as many as in a page of ListObjects.
+    /// Capped at the page size of ListObjects.
     pub max: u32,
     pub with_values: bool,
 }
@@ -56,16 +60,17 @@ pub struct RangeLine {
     pub key: String,
     pub revision: Revision,
     pub size: u64,
-    /// None: nobody asked for it, it is too long, or only the client that wrote it has its key.
+    /// `None` if the value was not requested, is too large, or is encrypted with a client key.
     pub value: Option<Bytes>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RangeReply {
     pub lines: Vec<RangeLine>,
-    /// None: there is no more.
+    /// `None` on the last page.
     pub next: Option<String>,
-    /// Changes after this page was read come after it. None: it is not the first page, or the feed cannot be switched on now.
+    /// A token for watching changes made after this page was read. `None` unless this is the first
+    /// page and the feed can be enabled.
     pub watch: Option<WatchToken>,
 }
 
@@ -88,7 +93,7 @@ pub async fn range_objects(
             opened.ok_or(OpError::Token)?
         }
     };
-    // Before anything is read: what the page lacks comes after it.
+    // Get the token before reading, so that any change missing from the page comes after the token.
     let watch = match request.begin {
         Begin::At(_) => token_now(&bucket).await.ok(),
         Begin::Token(_) => None,
@@ -144,7 +149,8 @@ pub async fn range_objects(
     Ok(reply)
 }
 
-/// A name after which `name` comes first: no key has the byte 0xFF, because keys are UTF-8.
+/// Returns a bound such that `name` is the first possible key after it. Keys are UTF-8, so none
+/// contains the byte 0xFF.
 fn just_before(name: &str) -> Vec<u8> {
     let mut before = name.as_bytes().to_vec();
     match before.pop() {
@@ -203,7 +209,7 @@ async fn value_of(
     content.map_err(|error| OpError::reading(error, &bucket.name, &text(&version.key)))
 }
 
-/// Another write came between listing the key and reading it.
+/// Rereads a key that was overwritten between the listing and the read.
 async fn again(
     ctx: &OpContext,
     caller: &Caller,
@@ -240,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_begins_with_the_very_key_that_was_named() {
+    fn range_start_is_inclusive() {
         let mut names = vec![
             "",
             "\0",

@@ -1,4 +1,5 @@
-//! The bytes of a version as clients see them: which stages of reading they pass (`store/fetch`), and how they lie there.
+//! Reads a version's data as clients see it: selects the decoding stages (`store/fetch`) and
+//! describes the layout at each stage.
 
 use std::ops::Range;
 
@@ -17,18 +18,18 @@ pub(super) struct Readable<'a> {
     pub record: &'a ObjectRecord,
     /// Empty if they were not looked up yet.
     pub parts: &'a [Part],
-    /// The client's key, if the version needs one; it was checked.
+    /// The client's key, already validated, if the version needs one.
     pub customer_key: Option<&'a CustomerKey>,
 }
 
 impl Readable<'_> {
-    /// The plain bytes `range`.
+    /// Reads `range` of the plaintext.
     pub async fn read(&self, ctx: &OpContext, range: Range<u64>) -> Result<Content, OpError> {
         if self.record.encryption.is_none() && self.record.compression.is_none() {
             let content = self.bucket.store().fetch(self.version, range).await;
             return content.map_err(|error| self.failed(error));
         }
-        // On the heap, so that reads of plain objects do not carry the room for it.
+        // Boxed, so that the future for reading plain objects stays small.
         Box::pin(self.decode(ctx, range)).await
     }
 
@@ -98,14 +99,14 @@ impl Readable<'_> {
     }
 }
 
-/// An object, or a part of one, as it lies on each stage.
+/// The layout of an object, or of one part, at each decoding stage.
 struct Stretch {
     /// Number and salt of an encrypted part.
     part: Option<(u32, KeySalt)>,
     codec: Option<Codec>,
-    /// Bytes once decrypted.
+    /// The size after decryption.
     opened: u64,
-    /// Bytes once decompressed, too.
+    /// The size after decryption and decompression.
     plain: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Gives a key another time to live, which S3 has no call for. The version stays the same one.
+//! Changes a key's time to live without creating a new version. S3 has no equivalent.
 
 use std::time::Duration;
 
@@ -16,11 +16,12 @@ pub struct RenewObject {
     pub key: String,
     /// Checked when the renewal is applied.
     pub conditions: Conditions,
-    /// None: it stays for ever.
+    /// `None` means that the key never expires.
     pub ttl: Option<Duration>,
 }
 
-/// Whoever may write the key may renew it; with a time to live, who may delete it, too. Returns its revision.
+/// Requires permission to write the key and, if a time to live is set, to delete it. Returns the
+/// key's revision.
 pub async fn renew_object(
     ctx: &OpContext,
     caller: &Caller,

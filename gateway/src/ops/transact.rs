@@ -1,12 +1,13 @@
-//! Several keys, perhaps of several buckets: every check holds and every write happens, or nothing does.
+//! Transactions over several keys, possibly in several buckets. Either every check holds and every
+//! write happens, or nothing changes.
 //!
 //! ```text
-//!   each bucket found once ── each item decided at the door ── values stored, not visible yet ── one commit
+//!   look up each bucket once ── authorize each item ── stage the values ── one commit
 //! ```
 //! Always true:
-//! * nothing is stored before every item was decided;
-//! * a value is stored as PutObject stores it, and a delete is that of DeleteObject;
-//! * values that are not committed are given up at once.
+//! * nothing is stored until every item is authorized;
+//! * puts behave like PutObject, and deletes like DeleteObject;
+//! * values that are not committed are abandoned immediately.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use crate::store::{
 };
 use crate::tenancy::bucket::BucketRef;
 
-/// Checks and writes together.
+/// The limit on checks and writes combined.
 pub const MAX_ITEMS: usize = 64;
 
 pub struct Transact {
@@ -35,7 +36,7 @@ pub struct Transact {
     pub writes: Vec<KeyWrite>,
 }
 
-/// What must be true of a key when the transaction commits.
+/// A condition that must hold for a key when the transaction commits.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyCheck {
     pub bucket: BucketRef,
@@ -51,7 +52,7 @@ pub enum KeyMust {
 }
 
 pub enum KeyWrite {
-    /// Its conditions have no effect: the transaction has checks.
+    /// Its conditions are ignored; use the transaction's checks instead.
     Put(Box<PutObject>),
     Delete {
         bucket: BucketRef,
@@ -92,17 +93,17 @@ impl KeyWrite {
     }
 }
 
-/// An item of a transaction, by its place in the request.
+/// An item of a transaction, identified by its index in the request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item {
     Check(usize),
     Write(usize),
 }
 
-/// Why nothing was done. After `OpError::Unknown`, nobody knows whether everything was.
+/// Why the transaction did not commit. After `OpError::Unknown`, it may or may not have committed.
 #[derive(Debug)]
 pub struct TransactError {
-    /// `None`: no single item is to blame. A check that did not hold is `OpError::Precondition`.
+    /// `None` if no single item caused the error. A failed check is `OpError::Precondition`.
     pub item: Option<Item>,
     pub error: OpError,
 }
@@ -120,7 +121,7 @@ fn blame<E: Into<OpError>>(item: Item) -> impl Fn(E) -> TransactError {
     }
 }
 
-/// A write that the caller may do.
+/// An authorized write.
 enum Decided<'a> {
     Put(NewObject<'a>, Box<PutObject>),
     Delete(Opened<'a>, ObjectKey),
@@ -135,7 +136,8 @@ impl<'a> Decided<'a> {
     }
 }
 
-/// Returns the revision that each write made, in order. `None`: a delete that made no delete marker.
+/// Returns the revision of each write, in request order, or `None` for a delete that created no
+/// delete marker.
 pub async fn transact(
     ctx: &OpContext,
     caller: &Caller,
@@ -184,7 +186,7 @@ fn check_shape(checks: &[KeyCheck], writes: &[KeyWrite]) -> Result<(), TransactE
     let items = checks.len() + writes.len();
     if items > MAX_ITEMS {
         let what =
-            format!("a transaction has up to {MAX_ITEMS} checks and writes, and this one {items}");
+            format!("a transaction can have at most {MAX_ITEMS} checks and writes, but this one has {items}");
         return Err(TransactError::whole(OpError::Request(what)));
     }
     let mut seen = BTreeSet::new();
@@ -236,7 +238,7 @@ async fn find_buckets<'a>(
     Ok(found)
 }
 
-/// Lets the caller learn whether the check holds.
+/// Authorizes a check, which reveals the key's state to the caller.
 async fn decide_check<'a>(visit: Visit<'a>, key: &str) -> Result<Opened<'a>, OpError> {
     let name = ObjectKey::new(key)?.to_bytes();
     let bucket = visit.open_version(Action::GetObject.into(), key)?;
@@ -268,7 +270,8 @@ fn decide_write<'a>(
     })
 }
 
-/// The store for all items. If a bucket changes before the commit, each item in it is decided anew.
+/// Returns one store for all items. If a bucket changes before the commit, each item in it is
+/// reauthorized.
 fn together(stores: Vec<(BucketId, Store)>) -> Option<Store> {
     let (_, first) = stores.first()?.clone();
     let still_may = move |changed: &Bucket| {
@@ -278,14 +281,14 @@ fn together(stores: Vec<(BucketId, Store)>) -> Option<Store> {
     Some(first.with_recheck(Arc::new(still_may)))
 }
 
-/// Stores the values, not visible yet. After an error none is left.
+/// Stores the values without making them visible. On error, all of them are abandoned.
 async fn store_values(
     ctx: &OpContext,
     store: &Store,
     decided: Vec<Decided<'_>>,
 ) -> Result<Vec<TransactWrite>, TransactError> {
     let values = decided.into_iter().map(|write| store_value(ctx, write));
-    // All to the end, also after an error: what is stored then is given up.
+    // Wait for all of them, even after an error, so that every stored value can be abandoned.
     let stored = join_all(values).await;
     let (mut writes, mut failed) = (Vec::with_capacity(stored.len()), None);
     for (number, stored) in stored.into_iter().enumerate() {
@@ -331,7 +334,7 @@ async fn store_value(ctx: &OpContext, write: Decided<'_>) -> Result<TransactWrit
     })
 }
 
-/// Sends the longest values to their groups until the others fit into the entries of one transaction.
+/// Stages the largest values in their groups until the rest fit in the transaction's entries.
 async fn send_ahead(store: &Store, writes: &mut [TransactWrite]) -> Result<(), KvError> {
     let inline = |write: &TransactWrite| match &write.change {
         Change::Put(_, NewContent::Inline(bytes)) => bytes.len(),
@@ -383,7 +386,7 @@ mod tests {
         }
     }
 
-    /// A look-up of a bucket is a linearizable read of group 0. Sixty keys must not need sixty.
+    /// A bucket lookup is a linearizable read of group 0, so it must not be repeated for every key.
     #[tokio::test(flavor = "multi_thread")]
     async fn each_bucket_is_looked_up_once() {
         let world = World::start().await;
@@ -410,9 +413,9 @@ mod tests {
         assert_eq!(failed.item, Some(Item::Check(0)));
     }
 
-    /// The long value is on the disk by the time the short one turns out to be wrong.
+    /// The large value is already on disk when the small one fails its checksum.
     #[tokio::test(flavor = "multi_thread")]
-    async fn one_wrong_value_leaves_nothing_of_the_others() {
+    async fn one_invalid_value_abandons_all_other_values() {
         let world = World::start().await;
         let mut wrong = put("other", "b", 10);
         let crc = (Algorithm::Crc32, Algorithm::Crc32.of(b"other bytes"));

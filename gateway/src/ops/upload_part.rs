@@ -31,7 +31,7 @@ pub struct PartReply {
     pub etag: String,
     /// Ms since 1970.
     pub modified_ms: u64,
-    /// Of the client's algorithm, or else of the upload's.
+    /// Uses the client's algorithm, or else the upload's.
     pub checksum: Checksum,
     /// How it is encrypted, if it is.
     pub guard: Option<Guard>,
@@ -54,7 +54,7 @@ pub async fn upload_part(
     target.write(request.payload).await
 }
 
-/// A part, as a request names it.
+/// A part as identified in a request.
 pub(super) struct PartName<'a> {
     pub bucket: &'a Opened<'a>,
     pub key: &'a str,
@@ -69,12 +69,13 @@ pub(super) struct Target<'a> {
     upload: UploadId,
     number: u32,
     algorithm: Algorithm,
-    /// Of the upload, when it is encrypted.
+    /// The upload's key holder and data key, if it is encrypted.
     guarded: Option<(Guard, DataKey)>,
 }
 
 impl<'a> Target<'a> {
-    /// Looks the upload up before the body arrives, so that an unknown upload or a wrong key is refused early.
+    /// Looks up the upload before the body arrives, so that an unknown upload or a wrong key is
+    /// rejected early.
     pub(super) async fn find(
         ctx: &OpContext,
         name: PartName<'a>,
@@ -125,12 +126,14 @@ impl<'a> Target<'a> {
                 declared,
             )
         };
-        // The checksum of the object is computed from those of its parts, so each part needs one of the upload's algorithm.
+        // The object's checksum is computed from those of its parts, so each part needs one in the
+        // upload's algorithm.
         let hashing = Hashing {
             fallback: self.algorithm,
             also: Some(self.algorithm),
         };
-        // A new salt for each attempt: a part that is sent again gets another key, so no nonce repeats under one key.
+        // Use a new salt for each attempt. A resent part then gets a different key, so no nonce
+        // repeats under one key.
         let sealed = self
             .guarded
             .map(|(guard, data_key)| (guard, data_key, encryption::random_salt()));

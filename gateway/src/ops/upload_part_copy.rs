@@ -1,4 +1,4 @@
-//! UploadPartCopy: bytes of an object become a part.
+//! UploadPartCopy: copies data from an object into a part.
 
 use crate::auth::caller::Caller;
 use crate::object::copy_plan;
@@ -27,7 +27,7 @@ pub struct UploadPartCopy {
 pub struct PartCopyReply {
     /// As for UploadPart.
     pub part: PartReply,
-    /// None while the source's bucket never had versioning.
+    /// `None` if the source bucket has never had versioning.
     pub source_version: Option<VersionName>,
 }
 

@@ -1,6 +1,7 @@
-//! The version of a call: how a request names it, looking it up, and reading what is kept with it.
+//! The version that an operation targets: how a request identifies it, looking it up, and decoding
+//! its metadata.
 //!
-//! Always true: bytes that cannot be read are damage, and the answer names the object.
+//! Always true: undecodable metadata is reported as corrupt, with an error that names the object.
 
 use bytes::Bytes;
 
@@ -15,7 +16,7 @@ use crate::ops::{Marker, OpContext, OpError, VersionName};
 use crate::store::{Bucket, Part, Version, VersionSelector};
 use crate::tenancy::bucket::BucketRef;
 
-/// A version, as a request names it.
+/// A version as identified in a request.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct VersionRef {
     pub bucket: BucketRef,
@@ -24,7 +25,7 @@ pub struct VersionRef {
     pub version: Option<String>,
 }
 
-/// The same, borrowed from whichever request it is in.
+/// A borrowed `VersionRef`.
 #[derive(Clone, Copy)]
 pub(super) struct Named<'a> {
     pub bucket: &'a BucketRef,
@@ -47,15 +48,15 @@ pub(super) struct VersionAccess<'a> {
     pub bucket: Opened<'a>,
     pub key: ObjectKey,
     pub which: VersionSelector,
-    /// `?versionId=`, as it came.
+    /// `?versionId=` as given in the request.
     asked: Option<&'a str>,
 }
 
-/// What is done to a version: to the newest one, or to one that is named by its id.
+/// The action for the newest version, and the action for a version selected by ID.
 type VersionActions = [Action; 2];
 
 impl<'a> VersionAccess<'a> {
-    /// Finds its bucket.
+    /// Looks up the bucket and authorizes the access.
     pub async fn find(
         ctx: &'a OpContext,
         caller: &'a Caller,
@@ -66,7 +67,7 @@ impl<'a> VersionAccess<'a> {
         VersionAccess::within(visit, actions.map(Actions::from), named)
     }
 
-    /// Of a copy's source: finds its bucket, if it is not the one copied to.
+    /// For a copy's source. Looks up its bucket unless it is the target bucket.
     pub async fn find_source(
         target: &Opened<'a>,
         actions: VersionActions,
@@ -77,7 +78,7 @@ impl<'a> VersionAccess<'a> {
         VersionAccess::within(visit, actions.map(Actions::from), named)
     }
 
-    /// In a bucket that was found before.
+    /// Like `find`, for a bucket that was already looked up.
     pub fn within(
         visit: Visit<'a>,
         actions: [Actions; 2],
@@ -97,7 +98,8 @@ impl<'a> VersionAccess<'a> {
         })
     }
 
-    /// Looks it up: an object. A delete marker is told apart from nothing by a header only.
+    /// Looks up the version, which must be an object. Only a header distinguishes a delete marker
+    /// from a missing key.
     pub async fn look_up(&self) -> Result<Version, OpError> {
         let (bucket, key) = (&self.bucket, self.key.as_str());
         let found = bucket.store().version(bucket, key.as_bytes(), &self.which);
@@ -129,8 +131,8 @@ impl<'a> VersionAccess<'a> {
         }
     }
 
-    /// As `look_up`, for calls about what is kept with a version. A GET does not see an object behind a delete marker
-    /// (404); these calls ask the marker itself, which has nothing of the kind (405).
+    /// Like `look_up`, for calls on a version's metadata. A GET treats a delete marker as a missing
+    /// object (404). These calls address the marker itself, which has no such metadata (405).
     pub async fn look_up_itself(&self) -> Result<Version, OpError> {
         self.look_up().await.map_err(|error| match error {
             OpError::NoSuchKey {
@@ -141,7 +143,8 @@ impl<'a> VersionAccess<'a> {
         })
     }
 
-    /// Which version to change. If its tags decide, it is the very one that was decided about.
+    /// Selects the version to change. If authorization depends on its tags, this is exactly the
+    /// version that was authorized.
     pub async fn to_change(&self) -> Result<VersionSelector, OpError> {
         match self.bucket.is_undecided() {
             true => Ok(VersionSelector::Id(self.look_up_itself().await?.id)),
@@ -149,7 +152,7 @@ impl<'a> VersionAccess<'a> {
         }
     }
 
-    /// Why a change found nothing to change: this looks at what the core does not tell.
+    /// Determines why a change found no version, which the core does not report.
     pub async fn why_absent(&self) -> OpError {
         match self.look_up_itself().await {
             Err(error) => error,
@@ -173,7 +176,7 @@ pub(super) fn record_of(bucket: &Bucket, version: &Version) -> Result<ObjectReco
     ObjectRecord::decode(&version.new.meta).map_err(|error| damaged(bucket, version, &error))
 }
 
-/// What a listing shows of a version's record.
+/// The fields of a version's record that a listing shows.
 pub(super) fn listed_record_of(
     bucket: &Bucket,
     version: &Version,

@@ -31,8 +31,9 @@ impl VersionName {
         }
     }
 
-    /// The name in answers: none while the bucket never had versioning. `bucket` may be older than the version; a version with
-    /// an id of its own shows that versioning was turned on since.
+    /// The name shown in responses, or `None` if the bucket has never had versioning. `bucket` may
+    /// be older than the version: a version with its own ID proves that versioning was enabled
+    /// since.
     pub fn shown(bucket: &Bucket, id: VersionId, is_null: bool) -> Option<VersionName> {
         let shows = bucket.versioning != Versioning::Off || !is_null;
         shows.then(|| VersionName::of(id, is_null))

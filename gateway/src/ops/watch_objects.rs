@@ -1,12 +1,15 @@
-//! Changes of the keys of a bucket, as they come. S3 has no such call; the key-value API does, and MinIO's clients.
+//! Streams changes to a bucket's keys, for the key-value API and MinIO clients. S3 has no
+//! equivalent.
 //!
 //! ```text
-//!   range, or now ──> token ──> next ──> changes, each with a token ──> the connection breaks ──> go on after the last token
+//!   range, or now ──> token ──> next ──> changes, each with a token ──> the connection breaks ──> resume from the last token
 //! ```
 //! Always true:
-//! * each page is permitted by itself, so that who loses the right to list a bucket hears nothing more of it;
-//! * a token belongs to one bucket. If that is deleted and made anew, its watches end: changes of the old one would be missing;
-//! * it ends when the server stops, and when the caller's key or session does.
+//! * each page is authorized separately, so a caller that loses permission to list the bucket
+//!   receives no more changes;
+//! * a token belongs to one bucket. If the bucket is deleted and recreated, its watches end,
+//!   because changes to the old one would be missing;
+//! * a watch ends when the server stops or when the caller's key or session expires.
 
 use std::fmt;
 use std::time::Duration;
@@ -26,15 +29,16 @@ use crate::store::{
 };
 use crate::tenancy::bucket::BucketRef;
 
-/// Without changes a watch says so often how far it has come.
+/// How often an idle watch reports its position.
 const TOKEN_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// An extension of answers that go on until their client leaves: they take no place among requests, and count as done when they begin.
+/// Marks a response that streams until the client disconnects. It holds no admission slot and
+/// counts as complete when it starts.
 #[derive(Clone, Copy, Debug)]
 pub struct Endless;
 
-/// How far somebody has come with the changes of a bucket. Good on every node, also after a restart.
+/// A client's position in a bucket's changes. Valid on every node and across restarts.
 ///
 /// ```text
 ///   base64url( bucket id (u64, big-endian) | FeedToken )
@@ -46,7 +50,7 @@ pub struct WatchToken {
 }
 
 impl WatchToken {
-    /// `None`: nobody has given out such a token.
+    /// Returns `None` if the text is not a valid token.
     pub fn parse(text: &str) -> Option<WatchToken> {
         let bytes = BASE64URL.decode(text).ok()?;
         let (bucket, after) = bytes.split_first_chunk::<8>()?;
@@ -64,7 +68,8 @@ impl fmt::Display for WatchToken {
     }
 }
 
-/// A token of this moment: every change that is acknowledged from now on comes after it. The first one switches the feed on.
+/// Returns a token that precedes every change acknowledged from now on. The first call enables the
+/// feed.
 pub(super) async fn token_now(bucket: &Opened<'_>) -> Result<WatchToken, OpError> {
     let now = bucket.store().kv().feed_now().await;
     Ok(WatchToken {
@@ -86,38 +91,38 @@ pub struct WatchObjects {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ObjectChange {
     pub change: KeyChange,
-    /// Whether the key can be read afterwards.
+    /// Whether the key is readable after the change.
     pub is_there: bool,
-    /// As clients name the version that was written, changed or removed.
+    /// The client-visible ID of the version that was written, changed or removed.
     pub version: Option<VersionName>,
-    /// To go on after it.
+    /// Resumes after this change.
     pub token: WatchToken,
 }
 
-/// What comes next.
+/// The next page of a watch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Changes {
-    /// As the watch calls it.
+    /// The bucket name as the caller gave it.
     pub bucket: String,
-    /// Canonical id of its owner.
+    /// Canonical ID of the bucket owner.
     pub owner: String,
-    /// None: only the token is new.
+    /// Empty if only the token advanced.
     pub changes: Vec<ObjectChange>,
-    /// Behind all of them.
+    /// Resumes after all of these changes.
     pub token: WatchToken,
 }
 
-/// Changes of a bucket that somebody waits for.
+/// An active watch on a bucket's changes.
 pub struct ObjectWatch {
     caller: Caller,
     asked: BucketRef,
     id: BucketId,
     follower: Follower,
-    /// What was there when it began.
+    /// The changes that were available when the watch started.
     first: Option<Vec<Followed>>,
 }
 
-/// Fails if changes after the token are not kept any more.
+/// Fails if changes after the token are no longer retained.
 pub async fn watch_objects(
     ctx: &OpContext,
     caller: &Caller,
@@ -152,8 +157,9 @@ fn of_feed(error: ChangesError, bucket: &BucketRef) -> OpError {
 }
 
 impl ObjectWatch {
-    /// The first page comes at once, later ones with changes, or when a token is due. `None`: the watch is over. Whoever wants to hear
-    /// more begins another one with the last token.
+    /// Returns the first page immediately, and later pages when there are changes or a token is
+    /// due. `None` means that the watch has ended; to continue, start a new one with the last
+    /// token.
     pub async fn next(&mut self, ctx: &OpContext) -> Result<Option<Changes>, OpError> {
         let followed = match self.first.take() {
             Some(first) => first,
@@ -198,7 +204,7 @@ impl ObjectWatch {
         }
     }
 
-    /// Another node may have to take over the directory before it answers.
+    /// Retries, because the directory may be unavailable until another node takes over.
     async fn open<'a>(
         &self,
         ctx: &'a OpContext,
@@ -218,7 +224,8 @@ impl ObjectWatch {
     }
 }
 
-/// A watch needs only the permission to list, which shows neither who wrote an object nor its metadata.
+/// A watch requires only list permission, which reveals neither who wrote an object nor its
+/// metadata.
 fn hide_details(bucket: &Opened<'_>, change: &mut KeyChange, shows_requesters: bool) {
     if !shows_requesters {
         let method = Requester::decode(&change.origin).method;
@@ -255,7 +262,7 @@ mod tests {
 
     /// Clients keep tokens for days.
     #[test]
-    fn a_token_is_read_as_it_was_written_and_nothing_else_is() {
+    fn token_round_trips_and_malformed_tokens_are_rejected() {
         let token = WatchToken {
             bucket: BucketId(7),
             after: FeedToken::default(),

@@ -1,7 +1,9 @@
-//! Where this server may connect to by itself: the URL of a target, and which addresses are refused whatever a name says.
+//! Target URLs, and the addresses that this server never connects to, whatever a host name resolves
+//! to.
 //!
-//! Always true: machines ask some link-local and well-known addresses for passwords of their own (metadata of a cloud). No target is there,
-//! in whatever form the address is written. Loopback and private addresses are allowed: root has chosen them.
+//! Always true: a target cannot be a link-local or well-known cloud metadata address, where
+//! machines fetch their credentials, in any notation. Loopback and private addresses are allowed,
+//! because root configured them.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -9,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use http::Uri;
 use http::uri::Scheme;
 
-/// Metadata services of clouds that are not link-local: Alibaba, Azure, Oracle.
+/// Cloud metadata services that are not link-local: Alibaba, Azure, Oracle.
 const METADATA_V4: [Ipv4Addr; 3] = [
     Ipv4Addr::new(100, 100, 100, 200),
     Ipv4Addr::new(168, 63, 129, 16),
@@ -24,13 +26,13 @@ const MAX_LENGTH: usize = 2048;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AddressError {
-    #[error("`{0}` is no URL of a target: {1}; write it as http://HOST:PORT/PATH")]
+    #[error("`{0}` is not a valid target URL: {1}; write it as http://HOST:PORT/PATH")]
     Url(String, &'static str),
-    #[error("{0} is {1}, to which minikv does not connect; name a server at another address")]
+    #[error("{0} is {1}, to which minikv does not connect; use a server at a different address")]
     Refused(IpAddr, &'static str),
 }
 
-/// Refuses an address to which no target may lead.
+/// Rejects an address that targets may not use.
 pub fn check(address: IpAddr) -> Result<(), AddressError> {
     let refused = match address {
         IpAddr::V4(address) => refused_v4(address),
@@ -46,10 +48,10 @@ fn refused_v4(address: Ipv4Addr) -> Option<&'static str> {
     let [first, ..] = address.octets();
     Some(match address {
         _ if first == 0 => "an unspecified address",
-        _ if address.is_link_local() => "a link-local address, where clouds keep metadata",
+        _ if address.is_link_local() => "a link-local address, used for cloud metadata services",
         _ if address.is_multicast() => "a multicast address",
         _ if address.is_broadcast() => "the broadcast address",
-        _ if METADATA_V4.contains(&address) => "the metadata service of a cloud",
+        _ if METADATA_V4.contains(&address) => "a cloud metadata service",
         _ => return None,
     })
 }
@@ -60,7 +62,7 @@ fn refused_v6(address: Ipv6Addr) -> Option<&'static str> {
     }
     let [a, b, c, d, e, f, g, h] = address.segments();
     let v4 = |high: u16, low: u16| Ipv4Addr::from(u32::from(high) << 16 | u32::from(low));
-    // Addresses of version 4 in those of version 6: mapped, compatible, translated (NAT64), 6to4.
+    // IPv4 addresses embedded in IPv6: mapped, compatible, translated (NAT64) and 6to4.
     let inner = match (a, b, c, d, e, f) {
         (0, 0, 0, 0, 0, 0 | 0xffff) | (0, 0, 0, 0, 0xffff, 0) => Some(v4(g, h)),
         (0x64, 0xff9b, _, _, _, _) => Some(v4(g, h)),
@@ -71,7 +73,7 @@ fn refused_v6(address: Ipv6Addr) -> Option<&'static str> {
         _ if address.is_unspecified() => "an unspecified address",
         _ if address.is_unicast_link_local() => "a link-local address",
         _ if address.is_multicast() => "a multicast address",
-        _ if METADATA_V6.contains(&address) => "the metadata service of a cloud",
+        _ if METADATA_V6.contains(&address) => "a cloud metadata service",
         _ => return inner.and_then(refused_v4),
     })
 }
@@ -83,21 +85,21 @@ pub struct TargetUrl {
     /// Without brackets around an IPv6 address.
     host: String,
     port: u16,
-    /// As the Host header has it.
+    /// As sent in the Host header.
     authority: String,
     /// Path and query.
     path: String,
 }
 
 impl TargetUrl {
-    /// Refuses addresses that stand in the URL themselves; names are resolved, and their addresses checked, at each connect.
+    /// Rejects forbidden literal addresses. Host names are resolved and checked on each connection.
     pub fn parse(text: &str) -> Result<TargetUrl, AddressError> {
-        // A password in a URL must not come back in an error.
+        // Never echo a password from a URL in an error.
         if text.contains('@') {
             let shown = "http://…@…".to_owned();
             return Err(AddressError::Url(
                 shown,
-                "a token does not stand there, but in the file of --token-file",
+                "it must not contain credentials; pass the token with --token-file",
             ));
         }
         let wrong = |why| AddressError::Url(text.chars().take(100).collect(), why);
@@ -105,13 +107,13 @@ impl TargetUrl {
             return Err(wrong("it is too long"));
         }
         if text.contains('#') {
-            return Err(wrong("a part after # is not sent to a server"));
+            return Err(wrong("it must not contain a fragment (#), which is never sent to a server"));
         }
-        let uri: Uri = text.parse().map_err(|_| wrong("it has another form"))?;
+        let uri: Uri = text.parse().map_err(|_| wrong("it is malformed"))?;
         let is_https = match uri.scheme() {
             Some(scheme) if *scheme == Scheme::HTTP => false,
             Some(scheme) if *scheme == Scheme::HTTPS => true,
-            _ => return Err(wrong("it begins with neither http:// nor https://")),
+            _ => return Err(wrong("it must start with http:// or https://")),
         };
         let authority = uri.authority().ok_or_else(|| wrong("it has no host"))?;
         let host = authority.host().trim_matches(['[', ']']);
@@ -119,10 +121,10 @@ impl TargetUrl {
             return Err(wrong("it has no host"));
         }
         let port = match authority.port_u16() {
-            Some(0) => return Err(wrong("there is no port 0")),
+            Some(0) => return Err(wrong("port 0 is not valid")),
             Some(port) => port,
             None if authority.as_str().len() != authority.host().len() => {
-                return Err(wrong("its port is no number up to 65535"));
+                return Err(wrong("its port is not a number from 1 to 65535"));
             }
             None if is_https => 443,
             None => 80,
@@ -199,9 +201,10 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// Whoever is let define a target must not learn the passwords of the machine with it. Nothing is connected to here.
+    /// Permission to define a target must not expose the machine's credentials. This test makes no
+    /// connections.
     #[test]
-    fn no_target_leads_to_metadata_link_local_multicast_or_unspecified_addresses() {
+    fn metadata_link_local_multicast_and_unspecified_addresses_are_rejected() {
         for refused in [
             "169.254.169.254",
             "169.254.0.1",
@@ -246,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_has_scheme_host_port_and_path() {
+    fn url_is_parsed_into_scheme_host_port_and_path() {
         let parsed = |text: &str| TargetUrl::parse(text).unwrap();
         let url = parsed("http://127.0.0.1:8080/events?of=minikv");
         assert_eq!((url.host(), url.port()), ("127.0.0.1", 8080));
@@ -277,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_in_a_url_is_refused_and_not_repeated() {
+    fn password_in_a_url_is_rejected_and_not_echoed() {
         let refused = TargetUrl::parse("http://me:canary@hooks.example/").unwrap_err();
         assert!(!refused.to_string().contains("canary"), "{refused}");
     }

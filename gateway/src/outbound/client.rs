@@ -1,12 +1,13 @@
-//! HTTP/1.1 connections to one server, over TLS where its URL says https.
+//! HTTP/1.1 connections to one server, over TLS if its URL is https.
 //!
 //! ```text
 //!   name ── resolve ──> addresses ── check each ──> connect to the checked address ──> TLS ──> request
 //!                                                └─> or connect to the proxy ── CONNECT ──┘
 //! ```
 //! Always true:
-//! * a guarded client connects to no address that `address` refuses, and asks no proxy for a name that resolves to one here;
-//! * a request is sent at most once, and a redirect is a response like any other;
+//! * a guarded client never connects to an address that `address` rejects, and never sends a proxy
+//!   a name that resolves to one locally;
+//! * a request is sent at most once, and redirects are returned like any other response;
 //! * `Client::new`, which webhooks and traces use, is guarded and ignores proxies.
 //!
 //! Elsewhere: signing, retries and region redirects for S3 stores (`store`).
@@ -59,11 +60,11 @@ pub type Tls = Arc<dyn Fn() -> Result<TlsConnector, String> + Send + Sync>;
 pub enum SendError {
     #[error(transparent)]
     Address(#[from] AddressError),
-    #[error("the name {0} cannot be resolved: {1}")]
+    #[error("cannot resolve {0}: {1}")]
     Name(String, io::Error),
-    #[error("no connection to {0}: {1}")]
+    #[error("cannot connect to {0}: {1}")]
     Connect(String, io::Error),
-    #[error("no https with {0}: {1}")]
+    #[error("TLS handshake with {0} failed: {1}")]
     Tls(String, io::Error),
     #[error("cannot set up https: {0}")]
     Trust(String),
@@ -71,23 +72,23 @@ pub enum SendError {
     ProxySetting(String),
     #[error("the proxy {0} responded to CONNECT with {1}")]
     Tunnel(String, StatusCode),
-    #[error("the connection broke: {0}")]
+    #[error("the connection was lost: {0}")]
     Broken(String),
-    #[error("no answer within {} s", RESPONSE_TIMEOUT.as_secs())]
+    #[error("no response within {} s", RESPONSE_TIMEOUT.as_secs())]
     TimedOut,
     #[error("timed out after {} s without progress", .0.as_secs())]
     Stalled(Duration),
     #[error("the response is larger than {0} bytes")]
     TooLarge(usize),
-    #[error("it answered {0}")]
+    #[error("it responded with {0}")]
     Refused(StatusCode),
-    #[error("it answered {0}, and redirects are not followed; define the target with its new URL")]
+    #[error("it responded with {0}, and redirects are not followed; define the target with its new URL")]
     Redirect(StatusCode),
-    #[error("its request cannot be sent: {0}")]
+    #[error("cannot build the request: {0}")]
     Request(http::Error),
     #[error("{0}")]
     Token(String),
-    /// Of a store elsewhere.
+    /// An error from a remote store.
     #[error("{0}")]
     Store(String),
 }
@@ -97,7 +98,8 @@ pub enum SendError {
 pub struct Connector {
     pub tls: Tls,
     pub proxies: Proxies,
-    /// Whether addresses are checked. Only a command, which connects to what its user typed, turns this off.
+    /// Whether addresses are checked. Only CLI commands, which connect to an address that the user
+    /// typed, disable this.
     pub is_guarded: bool,
 }
 
@@ -119,7 +121,7 @@ impl Connector {
     }
 }
 
-/// A pool of connections to one server. Cheap to make: it connects when there is something to send.
+/// A pool of connections to one server. Cheap to create, because it connects lazily.
 pub struct Client {
     url: TargetUrl,
     connector: Connector,
@@ -146,7 +148,7 @@ impl Client {
         &self.url
     }
 
-    /// A guarded client with the same settings, for a URL that a response has named.
+    /// A guarded client with the same settings, for a URL taken from a response.
     pub fn redirected(&self, url: TargetUrl) -> Client {
         let connector = Connector {
             is_guarded: true,
@@ -333,7 +335,8 @@ impl Client {
             let stream = connected
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
                 .map_err(failed)?;
-            // Without Nagle's algorithm, a small request does not wait for the acknowledgement of the one before.
+            // Disable Nagle's algorithm so that a small request does not wait for the previous one
+            // to be acknowledged.
             stream.set_nodelay(true).map_err(failed)?;
             Ok(stream)
         };
@@ -354,13 +357,13 @@ impl Client {
     }
 }
 
-/// The addresses of a target at this moment. They are not checked yet.
+/// Resolves a target's current addresses, without checking them.
 pub async fn resolve(url: &TargetUrl) -> Result<Vec<IpAddr>, SendError> {
     if let Ok(address) = url.host().parse() {
         return Ok(vec![address]);
     }
     let failed = |cause| SendError::Name(url.host().to_owned(), cause);
-    // Longer than the 5 s after which the system's resolver asks again.
+    // Longer than the 5 s after which the system resolver retries.
     let found = timeout(2 * CONNECT_TIMEOUT, lookup_host((url.host(), url.port()))).await;
     let found = found.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     Ok(found.map_err(failed)?.map(|found| found.ip()).collect())

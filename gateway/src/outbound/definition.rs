@@ -1,6 +1,7 @@
-//! The row of a target, as root has defined it.
+//! The stored definition of a target, as configured by root.
 //!
-//! Always true: its token lies there encrypted, and opens only for this name and this URL. So whoever can write rows cannot send it elsewhere.
+//! Always true: its token is stored encrypted and bound to this name and URL, so write access to
+//! the row is not enough to redirect the token.
 
 use bytes::Bytes;
 use secrecy::SecretString;
@@ -24,7 +25,7 @@ pub struct Definition {
     pub tenants: AllowedTenants,
 }
 
-/// What the token is bound to. No access key looks like this.
+/// The identity that the token is bound to. It cannot collide with an access key.
 fn holder(name: &str, url: &str) -> String {
     format!("target {name} {url}")
 }
@@ -52,7 +53,7 @@ impl Definition {
         serde_json::to_vec(self).unwrap_or_default().into()
     }
 
-    /// `None`: it cannot be read.
+    /// Returns `None` if the row cannot be decoded.
     pub fn decode(row: &[u8]) -> Option<Definition> {
         serde_json::from_slice(row).ok()
     }
@@ -61,14 +62,14 @@ impl Definition {
         self.token.is_some()
     }
 
-    /// To send something to it.
+    /// Creates a sender for this target.
     pub fn post(&self, name: &str, ring: &KeyRing) -> Result<Post, SendError> {
         let url = TargetUrl::parse(&self.url)?;
         let holder = holder(name, &self.url);
         let token = self.token.as_ref().map(|token| token.open(&holder, ring));
         let token = token.transpose().map_err(|_| {
             SendError::Token(format!(
-                "its token does not open with this server's key ring; give it again: minikv target add {name} --url {} --token-file FILE",
+                "its token cannot be decrypted with this server's key ring; set it again: minikv target add {name} --url {} --token-file FILE",
                 self.url
             ))
         })?;
@@ -86,7 +87,7 @@ mod tests {
     use crate::object::encryption::keys::MasterKey;
 
     #[test]
-    fn the_token_of_a_target_is_sent_to_its_own_url_only() {
+    fn target_token_is_sent_only_to_its_own_url() {
         let key = MasterKey::of_random(Zeroizing::new([1; 32]));
         let ring = KeyRing::new("minikv", key).unwrap();
         let url = TargetUrl::parse("http://127.0.0.1:1/").unwrap();

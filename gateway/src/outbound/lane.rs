@@ -1,15 +1,17 @@
-//! Follows the feed of changes for one target, from where it stopped.
+//! The delivery queue for one target. It follows the change feed from its saved position.
 //!
 //! ```text
-//!   feed ── page ── what the receiver wants ── pass ── pass ── ... all taken ── the position moves ── next page
+//!   feed ── page ── filter for the receiver ── pass ── pass ── ... all delivered ── advance position ── next page
 //!                                                 └─ back-off, up to a minute
 //! ```
 //! Always true:
-//! * a change is passed over only when the receiver has taken it, or does not want it. So each comes at least once;
-//! * the position is written at most every few seconds, and only when it moved;
-//! * a lane waits for its own target alone.
+//! * the queue advances past a change only if the receiver has accepted it or does not want it, so
+//!   delivery is at least once;
+//! * the position is saved at most every few seconds, and only if it moved;
+//! * a queue waits only for its own target.
 //!
-//! Elsewhere: which node runs it (`runner`), the order within a page (`pass`), what taking a change means (`webhook`).
+//! Elsewhere: which node runs it (`runner`), ordering within a page (`pass`), how a change is
+//! delivered (`webhook`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,43 +29,45 @@ use super::client::SendError;
 use super::pass::{self, Pass, Queue};
 use super::progress::{self, Progress};
 
-/// Changes that are read together.
+/// The number of changes read at once.
 const PAGE: usize = 512;
-/// Requests at a time. One after a pass in which nothing was taken.
+/// The number of concurrent requests. It drops to one after a pass that delivered nothing.
 const WORKERS: usize = 16;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 const SAVE_INTERVAL: Duration = Duration::from_secs(3);
-/// Of the text of an error that is kept.
+/// The maximum length of a stored error message.
 const MAX_ERROR: usize = 300;
 
-/// Takes changes: a webhook, or a store elsewhere.
+/// Receives changes: a webhook or a remote store.
 #[async_trait]
 pub trait Receiver: Send + Sync + 'static {
-    /// Learns what is wanted now, from a linearizable read. Whether it is something else than before.
+    /// Reloads the rules with a linearizable read. Returns whether they changed.
     async fn refresh(&self) -> Result<bool, KvError>;
 
-    /// Which changes are read at all.
+    /// Selects the changes to read from the feed.
     fn filter(&self) -> ChangeFilter;
 
-    /// Asked again before each attempt.
+    /// Checked again before each attempt.
     fn wants(&self, change: &KeyChange) -> bool;
 
-    /// Changes are gone that it may have wanted. Newer ones follow.
+    /// Called when changes that it may have wanted were dropped from the feed. Newer changes
+    /// follow.
     fn missed(&self) {}
 
-    /// `Ok` once the change is safe there. It may come again, and comes after all earlier ones of its key.
+    /// Returns `Ok` once the receiver has the change. A change may be delivered again, and always
+    /// follows all earlier changes to its key.
     async fn take(&self, change: &KeyChange) -> Result<(), SendError>;
 }
 
-/// Of one target, since this process started.
+/// Counters for one target since this process started.
 #[derive(Default, Debug)]
 pub struct Counts {
     pub delivered: AtomicU64,
     pub failed: AtomicU64,
-    /// How often changes were gone before the target took them.
+    /// How many times changes were dropped before the target received them.
     pub gaps: AtomicU64,
-    /// When the oldest change happened that waits, in ms since 1970. 0: none.
+    /// The time of the oldest pending change, in ms since 1970, or 0 if nothing is pending.
     pub oldest_ms: AtomicU64,
 }
 
@@ -78,9 +82,9 @@ pub struct Lane {
 struct State {
     now: Progress,
     written: Option<Progress>,
-    /// Of the row.
+    /// The revision of the progress row.
     revision: u64,
-    /// Since the last attempt to write.
+    /// The time of the last attempt to save.
     written_at: Instant,
 }
 
@@ -90,7 +94,7 @@ async fn wait_for_store(job: &Job, error: KvError) {
 }
 
 impl Lane {
-    /// `progress` and `revision`: as the row has them, or where to begin.
+    /// `progress` and `revision` come from the stored row, or give the start position.
     pub fn new(
         kv: Kv,
         target: &str,
@@ -124,7 +128,7 @@ impl Lane {
         loop {
             let after = self.state.lock().now.token.clone();
             let page = self.kv.changes(&after, &self.receiver.filter(), PAGE).await;
-            // Somebody may have asked for changes of this page before they happened, and after the last look.
+            // A rule for changes in this page may have been added since the last refresh.
             match self.receiver.refresh().await {
                 Ok(false) => {}
                 Ok(true) => continue,
@@ -155,14 +159,15 @@ impl Lane {
             if is_last {
                 match self.is_saved() {
                     true => changed.wait().await,
-                    // Either way there is something to do.
+                    // A timeout and a change both mean that there is work.
                     false => _ = clock::timeout(SAVE_INTERVAL, changed.wait()).await,
                 }
             }
         }
     }
 
-    /// The target was away for so long that changes it wants are gone: go on from now, and say so.
+    /// The target was offline for so long that changes it wants were dropped. Resumes from now and
+    /// reports the gap.
     async fn skip_gap(&self) -> Result<(), KvError> {
         let now = self.kv.feed_now().await?;
         self.receiver.missed();
@@ -173,12 +178,12 @@ impl Lane {
         self.counts.gaps.fetch_add(1, Ordering::Relaxed);
         tracing::error!(
             to = %self.target,
-            "events are missing: the target was away for so long that older changes are not kept any more; it gets events from now on"
+            "events are missing: the target was offline for longer than changes are retained; delivery resumes with new events"
         );
         Ok(())
     }
 
-    /// Returns when the receiver has taken all that it wants of them.
+    /// Returns once the receiver has accepted every change that it wants.
     async fn deliver(&self, changes: Vec<KeyChange>, job: &Job, saving: &Job) {
         let wanted = changes.into_iter();
         let wanted = wanted.filter(|change| self.receiver.wants(change));
@@ -206,7 +211,7 @@ impl Lane {
             self.save_if_due(saving).await;
             clock::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
-            // Rules may have been deleted. If nobody knows, those that were there count.
+            // Rules may have been deleted. If the refresh fails, the previous rules still apply.
             if let Err(error) = self.receiver.refresh().await {
                 job.failed(error);
             }
@@ -215,7 +220,7 @@ impl Lane {
         let told = &mut self.state.lock().now.told;
         if told.error.take().is_some() {
             told.behind_since_ms = None;
-            tracing::info!(to = %self.target, "the target takes events again");
+            tracing::info!(to = %self.target, "the target is accepting events again");
         }
     }
 
@@ -223,7 +228,7 @@ impl Lane {
         let told = &mut self.state.lock().now.told;
         let error: String = error.chars().take(MAX_ERROR).collect();
         if told.error.as_ref() != Some(&error) {
-            tracing::warn!(to = %self.target, error, "the target takes no events; they wait");
+            tracing::warn!(to = %self.target, error, "the target is not accepting events; they remain queued");
         }
         told.behind_since_ms = pass::oldest(queues);
         told.error = Some(error);
@@ -262,7 +267,7 @@ impl Lane {
         }
     }
 
-    /// Writes how far the target has come.
+    /// Saves the target's position.
     pub async fn save(&self) -> Result<(), KvError> {
         if self.is_saved() {
             return Ok(());
@@ -278,7 +283,7 @@ impl Lane {
             state.written = Some(now);
             return Ok(());
         }
-        // Another node did this work for a moment, or the outcome of the last write was not known.
+        // Another node briefly ran this queue, or the outcome of the last write was unknown.
         let (found, revision) = progress::read(&self.kv, &self.target).await?;
         let mut state = self.state.lock();
         state.revision = revision;

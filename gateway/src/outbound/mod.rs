@@ -1,17 +1,21 @@
-//! What this server sends to others by itself, and where to.
+//! Outbound requests that this server initiates, and their targets.
 //!
 //! ```text
 //!   root ── defines a target: name, URL, token ──┐
-//!   users ── rules of buckets name targets ──────┴──> feed of changes ── a lane for each target ──> POST
+//!   users ── rules of buckets name targets ──────┴──> change feed ── a queue for each target ──> POST
 //! ```
 //! Always true:
-//! * a server is connected to only if root has defined it as a target, or the settings name it (`trace`). No request of a user names an address;
-//! * each change comes at least once, those of a key in their order, or a gap is told of (metrics, log, `minikv target ls`);
-//! * without targets nothing runs but a look at two empty tables.
+//! * the server connects only to targets that root has defined or that the settings specify
+//!   (`trace`). User requests never supply an address;
+//! * each change is delivered at least once and in order per key, or a gap is reported (metrics,
+//!   log, `minikv target ls`);
+//! * without targets, the only work is reading two empty tables.
 //!
-//! Whoever sends changes elsewhere in another way (replication) makes a `lane::Receiver` of its own, and lets `runner` start it.
+//! Other ways of sending changes, such as replication, implement `lane::Receiver` and let `runner`
+//! start it.
 //!
-//! Elsewhere: what a rule says (`object::notification`), who may put one (`ops`), what an event says (`object::s3_event`).
+//! Elsewhere: the rules (`object::notification`), who may set them (`ops`), the event format
+//! (`object::s3_event`).
 
 pub mod address;
 pub mod client;
@@ -59,11 +63,11 @@ use rules::{ByTarget, KnownRules, by_target};
 use tenants::AllowedTenants;
 
 const TABLE: SharedTable = SharedTable::Targets;
-/// Others may change the same target at the same time.
+/// Attempts to update a target that is being changed concurrently.
 const MAX_TRIES: usize = 16;
 const MAX_TOKEN_BYTES: usize = 4096;
 
-/// See the head of this file. Cheap to clone.
+/// Manages targets and delivery; see the module documentation. Cheap to clone.
 #[derive(Clone)]
 pub struct Outbound {
     inner: Arc<Inner>,
@@ -84,38 +88,38 @@ struct Inner {
 pub struct TargetLine {
     pub name: String,
     pub url: String,
-    /// Whether it is sent a token.
+    /// Whether requests to it include a token.
     pub token: bool,
     pub created: String,
-    /// Rules of buckets that name it.
+    /// The number of bucket rules that refer to it.
     pub rules: usize,
     /// The tenants that may use it. Empty: all of them.
     #[serde(default)]
     pub tenants: Vec<String>,
-    /// Rules of other tenants that name it. They deliver nothing.
+    /// The number of rules that refer to it from tenants that may not use it. They deliver nothing.
     #[serde(default)]
     pub blocked_rules: usize,
-    /// When the oldest event happened that it has not taken.
+    /// The time of the oldest undelivered event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_since: Option<String>,
-    /// Why it has not.
+    /// Why delivery is failing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// How often it was away for so long that events were lost.
+    /// How many times it was offline for so long that events were lost.
     pub gaps: u64,
-    /// The last time.
+    /// The time of the most recent gap.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_gap: Option<String>,
 }
 
-/// What this node has delivered to a target since it started.
+/// This node's delivery statistics for a target since startup.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Delivered {
     pub target: String,
     pub delivered: u64,
     pub failed: u64,
     pub gaps: u64,
-    /// Age of the oldest event that waits.
+    /// Age of the oldest pending event.
     pub lag_ms: u64,
 }
 
@@ -133,7 +137,7 @@ impl Outbound {
         }
     }
 
-    /// Rules or targets have changed on this node.
+    /// Wakes the runner after rules or targets changed on this node.
     pub fn look(&self) {
         self.inner.wake.notify_one();
     }
@@ -185,13 +189,14 @@ impl Outbound {
         Ok(is_written)
     }
 
-    /// Whether buckets of this tenant may use the target. `None`: there is no such target.
+    /// Whether this tenant's buckets may use the target. `None` if the target does not exist.
     pub async fn allows(&self, name: &str, tenant: TenantId) -> Result<Option<bool>, KvError> {
         let (known, _) = self.definition(name).await?;
         Ok(known.map(|known| known.tenants.allows(tenant)))
     }
 
-    /// Defines a target, or replaces one: what waits for it goes to the new URL. Returns whether there was one.
+    /// Defines or replaces a target. Pending events go to the new URL. Returns whether the target
+    /// already existed.
     pub async fn define(
         &self,
         name: &str,
@@ -200,7 +205,7 @@ impl Outbound {
         tenants: &[String],
     ) -> Result<bool, ChangeError> {
         if !is_target_name(name) {
-            let why = "the name of a target has 1 to 64 letters, digits, `-`, `_` or `.`";
+            let why = "a target name must have 1 to 64 letters, digits, `-`, `_` or `.`";
             return Err(ChangeError::Invalid(why.to_owned()));
         }
         let is_sendable = |token: &SecretString| {
@@ -210,13 +215,14 @@ impl Outbound {
         };
         if token.is_some_and(|token| !is_sendable(token)) {
             let why = format!(
-                "a token has 1 to {MAX_TOKEN_BYTES} letters, digits and signs, without spaces"
+                "a token must have 1 to {MAX_TOKEN_BYTES} printable ASCII characters, without spaces"
             );
             return Err(ChangeError::Invalid(why));
         }
         let refused = |error: &dyn std::fmt::Display| ChangeError::Invalid(error.to_string());
         let url = TargetUrl::parse(url).map_err(|error| refused(&error))?;
-        // A name that cannot be resolved yet may be known later. Its addresses are checked at each connect, too.
+        // A name that does not resolve yet may do so later. Its addresses are also checked on each
+        // connection.
         let found = client::resolve(&url).await.unwrap_or_default();
         let checked = found.into_iter().map(address::check);
         if let Some(Err(error)) = checked.reduce(Result::or) {
@@ -237,11 +243,12 @@ impl Outbound {
         Err(too_fast().into())
     }
 
-    /// Refused while rules name it, unless `is_forced`. Their events then wait for a target of this name, as long as they are kept.
+    /// Fails while rules refer to the target, unless `is_forced`. Their events then wait, as long
+    /// as they are retained, for a new target with this name.
     pub async fn delete(&self, name: &str, is_forced: bool) -> Result<(), ChangeError> {
         for _ in 0..MAX_TRIES {
             let (known, revision) = self.definition(name).await?;
-            // One that cannot be read can be deleted.
+            // An unreadable definition can still be deleted.
             if known.is_none() && revision == 0 {
                 return Err(not_found(name));
             }
@@ -251,8 +258,7 @@ impl Outbound {
             {
                 let buckets = rules::names(sources, 5).join(", ");
                 return Err(ChangeError::InUse(format!(
-                    "notification rules of these buckets name the target {name}: {buckets}. Remove them first (mc event remove, or an empty \
-                     PutBucketNotificationConfiguration), or stop its events at once with --force"
+                    "notification rules of these buckets use the target {name}: {buckets}. Remove them first (mc event remove, or an empty PutBucketNotificationConfiguration), or stop its events immediately with --force"
                 )));
             }
             if self.write(name, revision, None).await? {
@@ -262,12 +268,12 @@ impl Outbound {
         Err(too_fast().into())
     }
 
-    /// On any node.
+    /// Works on any node.
     async fn rules(&self) -> Result<ByTarget, KvError> {
         Ok(by_target(&self.inner.kv.all_buckets().await?))
     }
 
-    /// By name.
+    /// Sorted by name.
     pub async fn targets(&self) -> Result<Vec<TargetLine>, KvError> {
         let rows = self.inner.kv.shared_rows(TABLE).await?;
         if rows.is_empty() {
@@ -324,16 +330,16 @@ impl Outbound {
 pub enum TestError {
     #[error(transparent)]
     Target(#[from] ChangeError),
-    #[error("the target has not taken the test event: {0}")]
+    #[error("the target did not accept the test event: {0}")]
     NotTaken(#[from] SendError),
 }
 
 fn not_found(name: &str) -> ChangeError {
     ChangeError::NotFound(format!(
-        "there is no target {name}; minikv target ls shows all, minikv target add makes one"
+        "there is no target {name}; list targets with minikv target ls, or create one with minikv target add"
     ))
 }
 
 fn too_fast() -> KvError {
-    KvError::Unavailable("the target changes too fast".to_owned())
+    KvError::Unavailable("too many concurrent changes to the target".to_owned())
 }

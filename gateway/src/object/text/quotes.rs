@@ -1,4 +1,5 @@
-//! Curly quotes, which word processors and web pages write, where a syntax needs straight ones.
+//! Replaces curly quotes, as produced by word processors and web pages, where the syntax requires
+//! straight ones.
 
 use std::borrow::Cow;
 
@@ -8,7 +9,7 @@ const DOUBLE: [char; 4] = ['“', '”', '„', '‟'];
 const SINGLE: [char; 4] = ['‘', '’', '‚', '‛'];
 const NO_BREAK_SPACE: char = '\u{a0}';
 
-/// The straight quote that is meant.
+/// The straight equivalent of a curly quote.
 fn meant(character: char, syntax: Syntax) -> Option<char> {
     if DOUBLE.contains(&character) {
         Some('"')
@@ -19,22 +20,22 @@ fn meant(character: char, syntax: Syntax) -> Option<char> {
     }
 }
 
-/// Where a character stands.
+/// The lexical context of a character.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// Among names, numbers and signs of the syntax. In XML: inside a tag.
+    /// Outside any value, among names, numbers and punctuation. In XML: inside a tag.
     Bare,
-    /// Between the tags of XML.
+    /// Between XML tags.
     Between,
     /// In a value that began with this straight quote.
     Quoted(char),
-    /// In a value that began with a curly quote in place of this one.
+    /// In a value that began with the curly form of this quote.
     Curly(char),
-    /// In a comment or a value of several lines, which ends with this word.
+    /// In a comment or multi-line value that ends with this delimiter.
     Until(&'static str),
 }
 
-/// The place that begins at a character among the syntax, and the length of what opens it.
+/// The context that starts at `rest`, and the length of its opening delimiter.
 fn opened(rest: &str, syntax: Syntax) -> Option<(Place, usize)> {
     let words: &[(&str, Place)] = match syntax {
         Syntax::Toml => &[
@@ -103,7 +104,7 @@ pub fn straighten(text: Cow<'_, str>, syntax: Syntax) -> Result<Cow<'_, str>, Te
             Place::Curly(end) if character == end || quote == Some(end) => {
                 (written, place) = (end, Place::Bare);
             }
-            // No value in one pair of quotes has several lines.
+            // A value in a single pair of quotes cannot span lines.
             Place::Quoted(_) | Place::Curly(_) if character == '\n' && !is_xml => {
                 if line_has_curly {
                     return Err(TextError::MixedQuotes { line });

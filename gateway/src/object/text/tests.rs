@@ -13,9 +13,10 @@ fn with_mark(mark: &[u8], text: Vec<u8>) -> Vec<u8> {
     [mark.to_vec(), text].concat()
 }
 
-/// Notepad, Excel and PowerShell add marks and use UTF-16; the text is the same.
+/// Notepad, Excel and PowerShell add byte-order marks and use UTF-16. The decoded text must be the
+/// same.
 #[test]
-fn a_text_is_read_as_any_editor_saves_it() {
+fn text_from_any_editor_is_decoded() {
     let text = "name = \"Zoë 🙂\"\n# done\n";
     let windows = text.replace('\n', "\r\n");
     let mac = text.replace('\n', "\r");
@@ -37,7 +38,7 @@ fn a_text_is_read_as_any_editor_saves_it() {
     assert_eq!(read(b"\xef\xbb\xbf", Syntax::Toml).unwrap(), "");
 }
 
-/// The bytes say what a text is written in. A declaration that they contradict is outdated, not the text.
+/// The bytes determine the encoding. A declaration that contradicts them is treated as outdated.
 #[test]
 fn xml_is_read_whatever_encoding_it_declares() {
     let text = "<?xml version=\"1.0\" encoding=\"UTF-16\"?><Key>Zoë</Key>";
@@ -52,7 +53,7 @@ fn xml_is_read_whatever_encoding_it_declares() {
 }
 
 #[test]
-fn what_is_no_text_is_refused_with_the_line_and_the_way_out() {
+fn invalid_text_is_rejected_with_the_line_and_a_fix() {
     for (bytes, error) in [
         (
             &b"a = 1\r\nb = \"Zo\xeb\"\r\n"[..],
@@ -70,7 +71,7 @@ fn what_is_no_text_is_refused_with_the_line_and_the_way_out() {
 }
 
 #[test]
-fn curly_quotes_of_the_syntax_are_straight_ones() {
+fn curly_quotes_in_the_syntax_are_straightened() {
     for (syntax, typed, meant) in [
         (Syntax::Toml, "a = “b”", "a = \"b\""),
         (
@@ -92,7 +93,7 @@ fn curly_quotes_of_the_syntax_are_straight_ones() {
 }
 
 #[test]
-fn quotes_and_spaces_of_a_value_are_its_own() {
+fn quotes_and_spaces_inside_a_value_are_preserved() {
     for (syntax, text) in [
         (Syntax::Toml, "a = \"“b”\u{a0}\\\"“\" # “ don't ”\nb = 1"),
         (Syntax::Toml, "a = \"\"\"\n“b” \\\"\"\" “c\"\"\"\" # “\n"),
@@ -108,9 +109,9 @@ fn quotes_and_spaces_of_a_value_are_its_own() {
     }
 }
 
-/// Guessing where such a text ends could change what it says.
+/// Guessing where such a value ends could change its meaning.
 #[test]
-fn a_value_between_two_kinds_of_quotes_is_refused_with_its_line() {
+fn mismatched_quotes_are_rejected_with_the_line_number() {
     for (syntax, text, line) in [
         (Syntax::Toml, "a = 1\nb = \"c”\nd = \"e\"", 2),
         (Syntax::Toml, "a = \"b”", 1),

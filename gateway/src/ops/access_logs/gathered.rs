@@ -1,6 +1,7 @@
-//! Lines on their way to becoming objects.
+//! Buffers access log lines until they are written as objects.
 //!
-//! Always true: memory holds at most `MAX_BYTES` of lines, those that are being written among them. What has no room is lost.
+//! Always true: at most `MAX_BYTES` of lines are in memory, including those being written. Lines
+//! that do not fit are dropped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,34 +10,36 @@ use crate::auth::logged::LoggedBucket;
 use crate::auth::principal::Principal;
 
 const MAX_BYTES: usize = 32 << 20;
-/// A file of this length is written before its time.
+/// A file that reaches this size is written early.
 const FULL: usize = 4 << 20;
-/// A file waits this long for further lines.
+/// How long a file collects lines.
 const PERIOD_MS: u64 = 60_000;
-/// Lines whose bucket is not known yet, and how long they wait. They have room of their own: anybody can make them.
+/// Limits and wait time for lines whose bucket is not resolved yet. They have a separate budget
+/// because anyone can generate them.
 const MAX_UNFOUND: usize = 1_000;
 const MAX_UNFOUND_BYTES: usize = 1 << 20;
 const UNFOUND_MS: u64 = 10_000;
 
-/// What one object will hold: lines of one bucket.
+/// The contents of one log object: lines for a single bucket.
 #[derive(Debug)]
 pub struct File {
     pub bucket: Arc<LoggedBucket>,
-    /// When its first request came, in seconds since 1970.
+    /// When its first request arrived, in seconds since 1970.
     pub events: u64,
     pub lines: u64,
     pub text: String,
     due_ms: u64,
 }
 
-/// A request that was refused before its bucket was looked up. Whether that has a log is asked later, once for many.
+/// A request that was rejected before its bucket was looked up. Whether the bucket has logging
+/// enabled is checked later, in a batch.
 #[derive(Debug)]
 pub struct Unfound {
-    /// As the caller calls it.
+    /// The bucket name as the caller gave it.
     pub bucket: String,
-    /// The caller, if its signature was good.
+    /// The caller, if the signature was valid.
     pub who: Option<Arc<Principal>>,
-    /// The access key that the request named, if it was not.
+    /// The access key in the request, if the signature was invalid.
     pub claimed: Option<String>,
     pub event: u64,
     pub line: String,
@@ -44,11 +47,11 @@ pub struct Unfound {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Added {
-    /// To a file that was there.
+    /// Appended to an existing file.
     Further,
-    /// Something is due at another time than before.
+    /// The next due time may have changed.
     First,
-    /// There was no room.
+    /// Dropped because the buffer is full.
     Lost,
 }
 
@@ -63,7 +66,8 @@ pub struct Gathered {
 }
 
 impl Gathered {
-    /// `event`: when the request came, in seconds since 1970. `line`: without its first two fields, which name the bucket.
+    /// `event` is the request's arrival time in seconds since 1970. `line` omits the first two
+    /// fields, which identify the bucket.
     pub fn add(
         &mut self,
         bucket: &Arc<LoggedBucket>,
@@ -120,7 +124,8 @@ impl Gathered {
         Added::First
     }
 
-    /// Lines whose buckets are to be looked up now. `all`: whether their time has come or not.
+    /// Takes the lines whose buckets are due to be looked up. With `all`, takes them even if they
+    /// are not due.
     pub fn take_unfound(&mut self, now_ms: u64, all: bool) -> Vec<Unfound> {
         if !all && now_ms < self.unfound_due_ms {
             return Vec::new();
@@ -129,7 +134,7 @@ impl Gathered {
         std::mem::take(&mut self.unfound)
     }
 
-    /// A file that could not be written now.
+    /// Requeues a file that could not be written.
     pub fn put_back(&mut self, file: File, due_ms: u64) {
         self.full.push(File { due_ms, ..file });
     }
@@ -138,7 +143,7 @@ impl Gathered {
         self.growing.is_empty() && self.full.is_empty() && self.unfound.is_empty()
     }
 
-    /// Files to write now. `written` makes room for others.
+    /// Takes the files that are due. Call `written` afterward to free their buffer space.
     pub fn take_due(&mut self, now_ms: u64, all: bool) -> Vec<File> {
         let is_due = |file: &mut File| all || file.due_ms <= now_ms;
         let mut due: Vec<File> = self.full.extract_if(.., is_due).collect();
@@ -147,12 +152,12 @@ impl Gathered {
         due
     }
 
-    /// These bytes of a file are no longer needed.
+    /// Frees the buffer space of a file.
     pub fn written(&mut self, bytes: usize) {
         self.bytes -= bytes;
     }
 
-    /// When something is due, in ms since 1970.
+    /// The next due time, in ms since 1970.
     pub fn next_ms(&self) -> Option<u64> {
         let unfound = (!self.unfound.is_empty()).then_some(self.unfound_due_ms);
         let files = self.growing.values().chain(&self.full);
@@ -184,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_a_bucket_become_one_object_a_minute() {
+    fn bucket_gets_one_log_object_per_minute() {
         let mut all = Gathered::default();
         let (photos, music) = (
             bucket("photos", LogKeys::Unsaid),
@@ -205,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn by_event_time_each_day_has_objects_of_its_own() {
+    fn event_time_partitioning_gives_each_day_its_own_objects() {
         let mut all = Gathered::default();
         let photos = bucket("photos", LogKeys::ByEventTime);
         all.add(&photos, 86_399, "late", 0);
@@ -213,9 +218,9 @@ mod tests {
         assert_eq!(all.take_due(0, true).len(), 2);
     }
 
-    /// A store that takes nothing must not fill the memory.
+    /// A store that rejects all writes must not exhaust memory.
     #[test]
-    fn memory_is_bounded_and_what_has_no_room_is_lost() {
+    fn memory_is_bounded_and_excess_lines_are_dropped() {
         let mut all = Gathered::default();
         let photos = bucket("photos", LogKeys::Unsaid);
         let line = "x".repeat(1 << 20);
@@ -236,9 +241,9 @@ mod tests {
         assert_ne!(all.add(&photos, 0, &line, 0), Added::Lost);
     }
 
-    /// Anybody can send requests with a wrong signature.
+    /// Anyone can send requests with an invalid signature.
     #[test]
-    fn refused_requests_wait_a_little_and_are_limited() {
+    fn lines_for_rejected_requests_are_delayed_and_limited() {
         let mut all = Gathered::default();
         let unfound = || Unfound {
             bucket: "photos".into(),
@@ -266,13 +271,13 @@ mod tests {
         assert_ne!(
             all.add(&photos, 0, "x", 0),
             Added::Lost,
-            "others have their own room"
+            "resolved lines have a separate budget"
         );
     }
 
-    /// A target that takes nothing now holds up no other log.
+    /// An unavailable target does not delay other logs.
     #[test]
-    fn a_file_that_was_put_back_waits_for_its_time() {
+    fn requeued_file_waits_until_it_is_due() {
         let mut all = Gathered::default();
         all.add(&bucket("photos", LogKeys::Unsaid), 1, "one", 0);
         let file = all.take_due(0, true).pop().unwrap();

@@ -1,16 +1,18 @@
-//! Server access logs: the lines of this node's requests become objects in the bucket that PutBucketLogging named.
+//! Server access logs: writes this node's request log lines as objects to the target bucket set by
+//! PutBucketLogging.
 //!
 //! ```text
 //!   request ends -> add       a line, in memory                                  (gathered)
-//!                -> run       once a minute, or earlier if there are many: an object of them
+//!                -> run       writes an object once a minute, or earlier if there are many lines
 //! ```
 //! Always true:
-//! * nothing here delays or fails a request. Delivery is best effort, as in AWS: what a killed process had in memory is gone,
-//!   and what has no room or cannot be written is counted;
-//! * an object is written as by the owner of the target bucket: its quota, policy, default encryption and rules apply;
-//! * writing it is no request, so it makes no line, and a bucket may keep its own log.
+//! * logging never delays or fails a request. Delivery is best effort, as in AWS: lines in memory
+//!   are lost if the process is killed, and lines that do not fit or cannot be written are counted;
+//! * objects are written as the owner of the target bucket, so its quota, policy, default
+//!   encryption and rules apply;
+//! * writing a log object is not a request and produces no line, so a bucket can be its own target.
 //!
-//! Elsewhere: what a line says (`s3::log_line`), which requests have one (`s3::audited`).
+//! Elsewhere: the line format (`s3::log_line`), which requests are logged (`s3::audited`).
 
 mod gathered;
 
@@ -44,7 +46,7 @@ use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::tenant::directory_name;
 use gathered::{Added, File, Gathered, Unfound};
 
-/// Policies of the target bucket see this user.
+/// The user name that the target bucket's policies see.
 const WRITER: &str = "s3-access-logs";
 const RETRY_MS: u64 = 5_000;
 
@@ -59,7 +61,7 @@ pub struct AccessLogs {
 }
 
 impl AccessLogs {
-    /// Lines that are in their buckets, since the start.
+    /// Lines written to their target buckets since startup.
     pub fn written(&self) -> u64 {
         self.written.load(Ordering::Relaxed)
     }
@@ -75,7 +77,7 @@ impl AccessLogs {
         }
     }
 
-    /// Writes what is left, for at most this time. No request may run any more.
+    /// Flushes the remaining lines, waiting at most `within`. All requests must have finished.
     pub async fn stop(&self, within: Duration) {
         self.stopping.store(true, Ordering::Release);
         self.wake.notify_one();
@@ -85,7 +87,7 @@ impl AccessLogs {
             }
         };
         if clock::timeout(within, all_written).await.is_err() {
-            tracing::warn!("the last lines of access logs were not written");
+            tracing::warn!("timed out writing the remaining access log lines during shutdown");
         }
     }
 }
@@ -95,7 +97,8 @@ impl OpContext {
         &self.inner.logs
     }
 
-    /// Adds a request to the log of a bucket. `event`: when it came, in seconds since 1970. `line`: from its third field on.
+    /// Adds a request to a bucket's log. `event` is its arrival time in seconds since 1970. `line`
+    /// starts at the third field.
     pub fn log_access(&self, bucket: &Arc<LoggedBucket>, event: u64, line: &str) {
         let (logs, now_ms) = (self.access_logs(), self.now_ms());
         let added = logs.gathered.lock().add(bucket, event, line, now_ms);
@@ -105,8 +108,8 @@ impl OpContext {
         logs.added(added);
     }
 
-    /// The same for a request that was refused before its bucket was looked up. Most buckets have no log, so a line without room is
-    /// not counted, and not even written.
+    /// Logs a request that was rejected before its bucket was looked up. Most buckets have no log,
+    /// so if the buffer is full the line is neither formatted nor counted as lost.
     pub fn log_refusal(
         &self,
         bucket: String,
@@ -148,7 +151,7 @@ pub async fn run(ctx: OpContext) {
             if logs.gathered.lock().is_empty() {
                 return logs.has_ended.store(true, Ordering::Release);
             }
-            // Some buckets took nothing. `stop` ends this.
+            // Some target buckets did not accept the write. `stop` limits how long this retries.
             clock::sleep(Duration::from_millis(100)).await;
             continue;
         }
@@ -158,16 +161,16 @@ pub async fn run(ctx: OpContext) {
             None => woken.await,
             Some(next_ms) => {
                 let wait = next_ms.saturating_sub(ctx.now_ms());
-                // Either way there is something to look at.
+                // A timeout and a wakeup both mean that there may be work.
                 let _ = clock::timeout(Duration::from_millis(wait), woken).await;
             }
         }
     }
 }
 
-/// Adds lines to the logs of their buckets, if they have any.
+/// Adds lines to their buckets' logs, for buckets that have logging enabled.
 async fn find(ctx: &OpContext, unfound: Vec<Unfound>) {
-    // By the directory's name.
+    // Keyed by the bucket's name in the directory.
     let mut buckets: BTreeMap<String, Vec<Unfound>> = BTreeMap::new();
     for one in unfound {
         let who = match (&one.who, &one.claimed) {
@@ -175,7 +178,7 @@ async fn find(ctx: &OpContext, unfound: Vec<Unfound>) {
             (None, None) => Principal::nobody().clone(),
             (None, Some(key)) => match ctx.identities().find(key).await {
                 Ok(Some(key)) => key.principal().clone(),
-                // Nobody knows whose names it means.
+                // Without the key, the tenant's bucket namespace is unknown.
                 Ok(None) | Err(_) => continue,
             },
         };
@@ -184,7 +187,7 @@ async fn find(ctx: &OpContext, unfound: Vec<Unfound>) {
         }
     }
     for (name, lines) in buckets {
-        // Without an answer nobody knows whether there is a log.
+        // If the lookup fails, it is unknown whether the bucket has a log.
         let Ok(Some(logged)) = door::logged(ctx, &name).await else {
             continue;
         };
@@ -208,11 +211,12 @@ async fn deliver(ctx: &OpContext, file: File, job: &Job) {
             return logs.gathered.lock().put_back(file, due_ms);
         }
         Err(error) => {
-            tracing::warn!(bucket = %name, %into, lines = file.lines, %error, "lines of an access log were dropped: the target bucket does not take them");
+            tracing::warn!(bucket = %name, %into, lines = file.lines, %error, "dropped access log lines: the target bucket rejected the write");
             logs.lost.fetch_add(file.lines, Ordering::Relaxed)
         }
     };
-    // Also after lines were dropped: that is counted and logged above, and nothing is left to retry.
+    // Dropping lines also counts as success: it is counted and logged above, and nothing is left to
+    // retry.
     job.succeeded();
     logs.gathered.lock().written(file.text.len());
 }
@@ -228,8 +232,8 @@ fn may_pass(error: &OpError) -> bool {
     )
 }
 
-/// Each attempt has a key of its own: perhaps only the group of the last one is without a majority. So after an attempt with an unknown
-/// outcome lines may be there twice.
+/// Each attempt uses a new key, because only the previous key's group may have lost its quorum.
+/// After an attempt with an unknown outcome, lines may therefore be duplicated.
 async fn write(
     ctx: &OpContext,
     bucket: &LoggedBucket,
@@ -242,7 +246,7 @@ async fn write(
         writer.with_own_names(bucket.own_names.as_deref())
     };
     let target = door::look_up(ctx, &writer(""), &logging.target).await?;
-    // It may have been deleted, and made again by somebody else.
+    // The bucket may have been deleted and recreated by another tenant.
     if target.tenant != bucket.tenant {
         return Err(OpError::Denied);
     }
@@ -257,7 +261,7 @@ async fn write(
     });
     let mut payload = Payload::from_bytes(text.clone());
     if target.lock.is_some() {
-        // Object lock wants a checksum.
+        // Object lock requires a checksum.
         payload.claims.md5 = Some(Md5::digest(&text).into());
     }
     let owner = writer(&target.owner);

@@ -1,6 +1,7 @@
-//! What the door decides, and why, without opening it.
+//! Returns an authorization decision and its reason, without granting access to the store.
 //!
-//! Always true: the decision is the one that every request passes (`rules::decision`).
+//! Always true: the decision comes from the function that authorizes real requests
+//! (`rules::decision`).
 
 use super::rules::decision;
 use super::{FoundFacts, Visit};
@@ -11,7 +12,7 @@ use crate::auth::permit::{Action, Decision};
 use crate::ops::OpError;
 use crate::store::VersionSelector;
 
-/// Calls that do not look at the version that is there.
+/// Actions that do not depend on the existing version.
 const BLIND: [Action; 7] = [
     Action::PutObject,
     Action::DeleteObject,
@@ -23,12 +24,12 @@ const BLIND: [Action; 7] = [
 ];
 
 impl Visit<'_> {
-    /// The caller, as it is known by now.
+    /// The caller, with its current permissions.
     pub fn caller(&self) -> &Caller {
         &self.caller
     }
 
-    /// What a request would be judged by: tags and ACL of the object's newest version, if they can decide.
+    /// The tags and ACL of the object's newest version, if they can affect the decision.
     pub async fn facts_that_count(
         &self,
         action: Action,
@@ -45,7 +46,7 @@ impl Visit<'_> {
         self.facts_of(found.as_ref())
     }
 
-    /// What is decided for this caller, or for another one.
+    /// The decision for `who`, which need not be this request's caller.
     pub fn decision_for(
         &self,
         who: &Caller,

@@ -1,13 +1,14 @@
-//! The door: the only way to the store, for every call of every caller.
+//! Authorization: the only path to the store, for every operation and every caller.
 //!
 //! ```text
 //!   find     the bucket, in a linearizable view of group 0       -> Visit: facts, and no store
-//!   open     may this caller do this, here, to this key?         -> Opened: the store
+//!   open     checks the action on this bucket and key             -> Opened: the store
 //! ```
 //! Always true:
-//! * the store's handle is private to this module, so a call without a decision does not compile;
-//! * that there is no such bucket is said only after a linearizable read, never from a cache;
-//! * a write that is planned anew, because its bucket changed meanwhile, is decided anew.
+//! * the store handle is private to this module, so an operation that skips authorization does not
+//!   compile;
+//! * a missing bucket is reported only after a linearizable read, never from a cache;
+//! * a write that is replanned because its bucket changed is also reauthorized.
 //!
 //! Elsewhere: the decision itself (`auth::permit`).
 
@@ -45,7 +46,7 @@ use rules::{KnownRules, judge};
 pub(super) use service::{Shown, open_listing, open_service};
 pub(super) use upload::{UploadAccess, open_completion, open_upload};
 
-/// The store, behind the door.
+/// The store, reachable only through authorization.
 pub(super) struct Vault {
     store: Store,
     rules: KnownRules,
@@ -74,38 +75,40 @@ impl Vault {
     }
 }
 
-/// A bucket that a caller has named. Nothing is allowed yet.
+/// A bucket that was looked up for a caller. Nothing is authorized yet.
 #[derive(Clone)]
 pub(super) struct Visit<'a> {
     vault: &'a Vault,
     caller: Cow<'a, Caller>,
-    /// Under the name that the caller knows.
+    /// Has the name that the caller uses.
     facts: Bucket,
-    /// The directory's name for it, if that is another one.
+    /// The bucket's name in the directory, if different.
     stored_name: Option<String>,
     rules: Arc<BucketRules>,
-    /// Tags that the call brings in its document.
+    /// Tags in the request body.
     new_tags: Option<&'a Tags>,
-    /// None: it sets no ACL.
+    /// `None` if the request sets no ACL.
     new_acl: Option<Box<NewAcl>>,
-    /// Read when they are first needed, and only if there are any.
+    /// Decoded on first use, and only if the bucket has settings.
     objects: OnceLock<Box<ObjectSettings>>,
 }
 
-/// A bucket, or a key in it, with which the caller may do what it asked for.
+/// A bucket, or a key in it, on which the caller is authorized for the requested actions.
 pub(super) struct Opened<'a> {
     visit: Visit<'a>,
     store: Cow<'a, Store>,
-    /// What is decided when the version is looked up (`settle`): a policy asks for its tags, or it may have an ACL.
+    /// A decision deferred until the version is looked up (`settle`), because a policy depends on
+    /// its tags or it may have an ACL.
     late: Option<Late>,
 }
 
-/// What decides whether a call may set its ACL.
+/// The inputs for deciding whether a request may set an ACL.
 #[derive(Clone, Default)]
 pub(super) struct NewAcl {
-    /// Who will own the object that is written. Its ACL is not here, because nobody lets itself in.
+    /// The owner of the object being written. The new ACL is excluded, so that a request cannot
+    /// authorize itself.
     pub owner: ObjectAcl,
-    /// It lets in everybody.
+    /// Whether the ACL grants public access.
     pub is_public: bool,
 }
 
@@ -114,17 +117,18 @@ struct Late {
     found: Found,
 }
 
-/// What was found of a version that decides. None: nothing was looked up yet.
+/// The version attributes that affect the decision. `None` until the version is looked up.
 type Found = Arc<Mutex<Option<FoundFacts>>>;
 
 #[derive(Default)]
 pub(super) struct FoundFacts {
-    /// None: there is no such version.
+    /// `None` if the version does not exist.
     tags: Option<Tags>,
     acl: Option<ObjectAcl>,
 }
 
-/// Finds the bucket and opens it for `actions`. `key`: what they are done to, if not the bucket itself.
+/// Looks up the bucket and authorizes `actions` on `key`, or on the bucket itself if `key` is
+/// `None`.
 pub(super) async fn open<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
@@ -135,7 +139,7 @@ pub(super) async fn open<'a>(
     find(ctx, caller, asked).await?.open(actions, key)
 }
 
-/// Finds the bucket that a call names.
+/// Looks up the bucket named in a request.
 pub(super) async fn find<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
@@ -154,7 +158,7 @@ pub(super) async fn find<'a>(
     Visit::new(vault, Cow::Borrowed(caller), asked, facts)
 }
 
-/// Names of buckets are not told to everybody.
+/// Hides from anonymous callers whether a bucket exists.
 fn unseen(caller: &Caller, error: OpError) -> OpError {
     match error {
         OpError::NoSuchBucket { .. } if caller.role == Role::Nobody => OpError::Denied,
@@ -162,7 +166,8 @@ fn unseen(caller: &Caller, error: OpError) -> OpError {
     }
 }
 
-/// Bucket and caller in one view of the directory: a revocation binds every request that begins after its answer.
+/// Reads bucket and caller from one view of the directory, so a revocation applies to every request
+/// that starts after it is acknowledged.
 async fn find_for_member<'a>(
     ctx: &OpContext,
     caller: &'a Caller,
@@ -185,7 +190,8 @@ fn no_such_bucket(name: &str) -> OpError {
     }
 }
 
-/// The facts of the bucket that `who` calls `name`, for questions that need no permission.
+/// Returns the state of the bucket that `who` knows as `name`, for requests that need no
+/// permission.
 pub(super) async fn look_up(
     ctx: &OpContext,
     who: &Principal,
@@ -195,7 +201,8 @@ pub(super) async fn look_up(
     ctx.inner.vault.look_up(&stored).await
 }
 
-/// Where requests to a bucket are logged, for one that was refused before its bucket was found. `name`: the directory's.
+/// Returns a bucket's logging configuration, for a request that was rejected before the bucket
+/// lookup. `name` is the name in the directory.
 pub(super) async fn logged(
     ctx: &OpContext,
     name: &str,
@@ -244,7 +251,7 @@ impl<'a> Visit<'a> {
         })
     }
 
-    /// Says which tags the call brings in its document.
+    /// Sets the tags from the request body.
     pub fn with_tags(self, tags: &'a Tags) -> Visit<'a> {
         Visit {
             new_tags: Some(tags),
@@ -260,7 +267,7 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// Says which ACL the call sets.
+    /// Sets the ACL that the request applies.
     pub fn with_acl(self, acl: NewAcl) -> Visit<'a> {
         Visit {
             new_acl: Some(Box::new(acl)),
@@ -268,7 +275,7 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// Lets the caller do this, or refuses.
+    /// Authorizes the actions, or fails.
     pub fn open(
         self,
         actions: impl Into<Actions>,
@@ -282,7 +289,7 @@ impl<'a> Visit<'a> {
         })
     }
 
-    /// Whether the decision can depend on the version that the call is about.
+    /// Whether the decision can depend on the target version.
     fn asks_version(&self, actions: Actions) -> bool {
         let policy = self.rules.policy.as_ref();
         policy.is_some_and(Policy::asks_object_tags)
@@ -290,7 +297,7 @@ impl<'a> Visit<'a> {
             || (self.rules.has_acls() && actions.iter().any(acl::asks_object))
     }
 
-    /// Whether the caller may do this to a version that a listing has found.
+    /// Authorizes an action on a version returned by a listing.
     pub fn permit_version(
         &self,
         action: Action,
@@ -313,7 +320,8 @@ impl<'a> Visit<'a> {
         })
     }
 
-    /// As `open`, for a version that is looked up before anything of it is told or changed.
+    /// Like `open`, for a version that is looked up before anything about it is returned or
+    /// changed.
     pub fn open_version(self, actions: Actions, key: &str) -> Result<Opened<'a>, OpError> {
         if !self.asks_version(actions) {
             return self.open(actions, Some(key));
@@ -326,7 +334,7 @@ impl<'a> Visit<'a> {
         })
     }
 
-    /// As `open`, for a call on many keys.
+    /// Like `open`, for a call on many keys.
     pub fn store_for(
         &self,
         actions: impl Into<Actions>,
@@ -354,7 +362,7 @@ impl<'a> Visit<'a> {
         judge(&self.caller, actions, (&self.facts, &self.rules), key, tags)?;
         if tags.opens && self.has_own_name() {
             let why =
-                "This ACL lets in everybody, and only users of its tenant can name this bucket";
+                "This ACL grants public access, but the bucket is in its tenant's own namespace, which only that tenant's users can address";
             return Err(OpError::Request(why.to_owned()));
         }
         match self.caller.asks_public() && !self.rules.has_acls() {
@@ -363,7 +371,8 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// The store for this. A write that is planned anew, because its bucket changed, is decided anew. `found`: what the decision waits for.
+    /// Returns a store that reauthorizes a write if it is replanned because its bucket changed.
+    /// `found` holds the version attributes for a deferred decision.
     fn rechecked(
         &self,
         actions: Actions,
@@ -381,7 +390,7 @@ impl<'a> Visit<'a> {
             let (of_object, acl) = match found.as_deref() {
                 None => (None, new_acl.as_ref().map(|new| &new.owner)),
                 Some(Some(found)) => (found.tags.as_ref(), found.acl.as_ref()),
-                // Nothing is written before it was decided once.
+                // Nothing may be written before the deferred decision has been made.
                 Some(None) => return false,
             };
             let tags = SaidTags {
@@ -391,7 +400,7 @@ impl<'a> Visit<'a> {
                 opens: new_acl.as_ref().is_some_and(|new| new.is_public),
             };
             let rules = rules::read(changed);
-            // Tags that were planned when no object had an ACL would take away one.
+            // Tags that were planned before objects could have ACLs would overwrite an ACL.
             if sets_tags && !had_acls && rules.ownership.is_some() {
                 return false;
             }
@@ -402,7 +411,7 @@ impl<'a> Visit<'a> {
         Cow::Owned(store.with_origin(self.caller.origin()))
     }
 
-    /// A write that wants to be public is taken only where the bucket's policy makes it so.
+    /// A write that requests public access is accepted only if the bucket policy already grants it.
     fn check_public(
         &self,
         actions: Actions,
@@ -435,7 +444,7 @@ impl<'a> Visit<'a> {
         })
     }
 
-    /// Whether the caller may do this, too, to an object with these tags.
+    /// Authorizes an additional action on an object with these tags.
     pub fn also(&self, action: Action, key: &str, tags: &Tags) -> Result<(), OpError> {
         let tags = SaidTags {
             of_object: Some(tags),
@@ -445,7 +454,7 @@ impl<'a> Visit<'a> {
         judge(&self.caller, action.into(), bucket, Some(key), tags)
     }
 
-    /// Whether the caller may do this, whatever tags or ACL the object has.
+    /// Whether the caller may do this regardless of the object's tags or ACL.
     pub fn may(&self, action: Action, key: Option<&str>) -> bool {
         let bucket = (&self.facts, &*self.rules);
         let depends_on_version = key.is_some() && self.asks_version(action.into());
@@ -460,7 +469,7 @@ impl<'a> Visit<'a> {
             .is_ok()
     }
 
-    /// That something is not there is told to who may list the bucket.
+    /// Reveals that something does not exist only to callers that may list the bucket.
     pub fn absent(&self, error: OpError) -> OpError {
         let bucket = (&self.facts, &*self.rules);
         let action = Action::ListBucket.into();
@@ -470,39 +479,39 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// The name under which the directory knows it.
+    /// The bucket's name in the directory.
     pub fn directory_name(&self) -> &str {
         self.stored_name.as_deref().unwrap_or(&self.name)
     }
 
-    /// Whether only callers of its own tenant can name it.
+    /// Whether the bucket is in its tenant's own namespace, which other callers cannot address.
     pub fn has_own_name(&self) -> bool {
         self.stored_name.is_some()
     }
 
-    /// Whether objects may have an ACL, with or without an effect.
+    /// Whether objects may have an ACL, even if ACLs are now disabled.
     pub fn may_have_acls(&self) -> bool {
         self.rules.ownership.is_some()
     }
 
-    /// What the bucket says about access.
+    /// The bucket's access rules.
     pub fn rules(&self) -> &BucketRules {
         &self.rules
     }
 
-    /// The encryption of writes that ask for none.
+    /// The encryption for writes that do not request any.
     pub fn default_encryption(&self) -> Result<Option<BucketDefault>, OpError> {
         let default = self.object_settings()?.encryption();
         default.map_err(|error| damaged_settings(self, error))
     }
 
-    /// What new objects are compressed with.
+    /// The codec used to compress new objects.
     pub fn codec(&self) -> Result<Option<Codec>, OpError> {
         let codec = self.object_settings()?.compression();
         codec.map_err(|error| damaged_settings(self, error))
     }
 
-    /// What its settings say to calls about objects; read once.
+    /// The bucket settings that affect object operations, decoded once.
     pub fn object_settings(&self) -> Result<&ObjectSettings, OpError> {
         static DEFAULT: ObjectSettings = ObjectSettings::DEFAULT;
         if self.settings.is_empty() {
@@ -522,12 +531,12 @@ impl<'a> Opened<'a> {
         &self.store
     }
 
-    /// Whether `settle` decides.
+    /// Whether the decision is deferred to `settle`.
     pub fn is_undecided(&self) -> bool {
         self.late.is_some()
     }
 
-    /// Decides what depends on the version that was found.
+    /// Makes the deferred decision, now that the version is known.
     pub fn settle(&self, key: &str, version: Option<&Version>) -> Result<(), OpError> {
         let Some(Late { actions, found }) = &self.late else {
             return Ok(());
@@ -538,7 +547,8 @@ impl<'a> Opened<'a> {
         Ok(())
     }
 
-    /// The bucket that a copy into this one reads from. Mostly it is the same, and is not looked up again.
+    /// Resolves the source bucket of a copy into this bucket. Usually it is the same bucket, which
+    /// is not looked up again.
     pub async fn find_source(&self, asked: &BucketRef) -> Result<Visit<'a>, OpError> {
         let vault = self.visit.vault;
         let caller = self.visit.caller.clone();
@@ -557,7 +567,7 @@ impl<'a> Opened<'a> {
         Visit::new(vault, caller, asked, facts)
     }
 
-    /// The facts alone.
+    /// Returns only the bucket state.
     pub fn into_facts(self) -> Bucket {
         self.visit.facts
     }

@@ -1,4 +1,4 @@
-//! What the settings of a bucket say about access, and the decision with it.
+//! Extracts access rules from a bucket's settings and makes authorization decisions with them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -18,17 +18,17 @@ use crate::store::Bucket;
 use crate::tenancy::audit;
 use crate::tenancy::tenant::own_name;
 
-/// Of buckets that have any, with the epoch at which they were read.
+/// Cached rules for buckets that have settings, with the epoch at which they were read.
 #[derive(Default)]
 pub struct KnownRules(RwLock<BTreeMap<BucketId, (u64, Arc<BucketRules>)>>);
 
-/// Buckets whose rules are remembered; all are forgotten when there are more.
+/// The maximum number of cached buckets. The cache is cleared when it is full.
 const REMEMBERED: usize = 1024;
 
 static NO_RULES: LazyLock<Arc<BucketRules>> = LazyLock::new(Arc::default);
 
 impl KnownRules {
-    /// Remembered by the bucket's epoch, which every change raises, so never out of date.
+    /// Never stale: entries are checked against the bucket's epoch, which every change increments.
     pub fn of(&self, bucket: &Bucket) -> Arc<BucketRules> {
         if bucket.settings.is_empty() {
             return NO_RULES.clone();
@@ -87,7 +87,7 @@ fn logged(bucket: &Bucket, logging: BucketLogging) -> Arc<LoggedBucket> {
     })
 }
 
-/// What one call does: its own action, and those that its options need.
+/// The actions of one call: its main action, plus those that its options require.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Actions([Option<Action>; 6]);
 
@@ -139,7 +139,7 @@ pub fn decision(
     decide(caller, action, &target, tags)
 }
 
-/// Whether the caller may do all of this.
+/// Checks that the caller may perform all of the actions.
 pub fn judge(
     caller: &Caller,
     actions: Actions,
@@ -166,7 +166,7 @@ pub fn judge(
     Ok(())
 }
 
-/// Settings that cannot be read are damage, and named so.
+/// Reports unreadable settings as corrupt data.
 pub fn damaged_settings(bucket: &Bucket, what: impl ToString) -> OpError {
     OpError::Damaged {
         object: format!("the settings of bucket {}", bucket.name),

@@ -18,7 +18,7 @@ pub(in crate::ops) struct Service<'a> {
     caller: Cow<'a, Caller>,
 }
 
-/// Opens the store for listing buckets, or for making `bucket`.
+/// Authorizes listing buckets, or creating `bucket`.
 pub(in crate::ops) async fn open_service<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
@@ -49,7 +49,7 @@ pub(in crate::ops) enum Shown {
     Usable,
 }
 
-/// Opens the store for ListBuckets.
+/// Authorizes ListBuckets.
 pub(in crate::ops) async fn open_listing<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
@@ -82,17 +82,18 @@ impl<'a> Service<'a> {
         &self.vault.store
     }
 
-    /// The name under which the directory knows, or will know, the bucket that the caller calls `name`.
+    /// The directory's name for the bucket that the caller knows as `name`, which need not exist
+    /// yet.
     pub fn directory_name<'n>(&self, name: &'n str) -> Result<Cow<'n, str>, OpError> {
         directory_name(&self.caller, name).ok_or_else(|| no_such_bucket(name))
     }
 
-    /// What a bucket of a listing says about access.
+    /// The access rules of a listed bucket.
     pub fn rules_of(&self, bucket: &Bucket) -> Arc<BucketRules> {
         self.vault.rules.of(bucket)
     }
 
-    /// Whether the caller may do this to a bucket of a listing.
+    /// Whether the caller may perform this action on a listed bucket.
     pub fn may(&self, action: Action, bucket: &Bucket) -> bool {
         let rules = self.vault.rules.of(bucket);
         let bucket = (bucket, &*rules);
@@ -100,7 +101,7 @@ impl<'a> Service<'a> {
         judge(&self.caller, action.into(), bucket, None, tags).is_ok()
     }
 
-    /// Whether the caller may list the top level of a bucket, or ask for its location.
+    /// Whether the caller may list the top level of a bucket, or get its location.
     pub fn may_browse(&self, bucket: &Bucket) -> bool {
         let top_level = [("prefix", ""), ("delimiter", "/")];
         let top_level = top_level.map(|(name, value)| (name, Some(value.to_owned())));

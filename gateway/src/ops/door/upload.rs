@@ -1,8 +1,12 @@
 //! Authorizes the parts and the completion of a multipart upload.
 //!
-//! These requests do not repeat the headers that describe the object, such as its encryption or ACL. Always true: conditions on those
-//! headers are evaluated with the values that CreateMultipartUpload had. Once the upload has ended those values are gone, so a caller
-//! who may upload with some values gets NoSuchUpload, or the result of the completion that it repeats, and can write nothing.
+//! These requests do not repeat the headers that describe the object, such as its encryption or
+//! ACL.
+//!
+//! Always true: conditions on those headers are evaluated with the values from
+//! CreateMultipartUpload. Once the upload has ended, those values are gone. A caller that could
+//! upload with some values then gets NoSuchUpload, or the result of the completion that it is
+//! retrying, and cannot write anything.
 
 use std::borrow::Cow;
 
@@ -15,7 +19,7 @@ use crate::ops::upload_part::look_up_upload;
 use crate::ops::{OpContext, OpError};
 use crate::tenancy::bucket::BucketRef;
 
-/// Opens a key for writing to one of its uploads.
+/// Authorizes writing to an upload of a key.
 pub(in crate::ops) async fn open_upload<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
@@ -38,7 +42,7 @@ pub(in crate::ops) enum UploadAccess<'a> {
     Ended(Opened<'a>),
 }
 
-/// As `open_upload`, for CompleteMultipartUpload, which a client may repeat.
+/// Like `open_upload`, for CompleteMultipartUpload, which a client may retry.
 pub(in crate::ops) async fn open_completion<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,

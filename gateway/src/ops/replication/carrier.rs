@@ -1,6 +1,7 @@
-//! Takes the changes of a bucket from its lane, and makes them over there.
+//! Applies a bucket's queued changes to the destination.
 //!
-//! Always true: a change is passed over only when the other side has it, nobody wants it any more, or it was given up and is listed.
+//! Always true: the queue advances past a change only if the destination has it, no rule matches it
+//! any more, or it was abandoned and recorded as failed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -26,22 +27,23 @@ use crate::outbound::store::Ask;
 use crate::outbound::xml::escaped;
 use crate::tenancy::identity::change::ChangeError;
 
-/// How often changes were tried that the other side has refused.
+/// The number of attempts for each change that the destination rejected.
 pub type Tries = BTreeMap<(GroupId, FeedPosition), u32>;
 
-/// Whether a change is to be carried over, as far as it says itself.
+/// Whether a change should be replicated, judging by the change alone.
 pub fn wants(rules: &[Rule], change: &KeyChange) -> bool {
     match change.kind {
         ChangeKind::Put | ChangeKind::Tags | ChangeKind::Lock => {
             rules.iter().any(|rule| rule.has_change(change))
         }
         ChangeKind::DeleteMarker => hides(rules, &change.key, Cause::Change(change)),
-        // As in AWS: nobody can delete what is over there by deleting it here for good.
+        // As in AWS, permanent deletes are not replicated, so they cannot destroy data at the
+        // destination.
         ChangeKind::Delete | ChangeKind::RemoveVersion => false,
     }
 }
 
-/// Whether the delete markers of a key are carried over.
+/// Whether a key's delete markers are replicated.
 pub fn hides(rules: &[Rule], key: &[u8], cause: Cause<'_>) -> bool {
     let rules = rules.iter().filter(|rule| cause.counts(rule));
     rule_for(rules, key, &Tags::default()).is_some_and(|rule| rule.has_markers)
@@ -124,7 +126,7 @@ impl Receiver for Link {
 }
 
 impl Link {
-    /// Lists a version that the other side refuses, and goes on without it.
+    /// Records a version that the destination rejects as failed, and continues without it.
     pub async fn give_up(
         &self,
         key: &str,
@@ -137,7 +139,7 @@ impl Link {
             error: error.to_string().chars().take(300).collect(),
             time: rfc3339(self.ctx.now_ms()),
         };
-        tracing::warn!(bucket = %self.bucket.name, to = %self.to.site, key, %error, "a version was not replicated; it is left to `minikv replication resync`");
+        tracing::warn!(bucket = %self.bucket.name, to = %self.to.site, key, %error, "a version was not replicated; run `minikv replication resync` to retry");
         let kv = self.ctx.outbound().kv();
         let told = Report::change(kv, &self.name, |report| report.fail(failed.clone()));
         told.await
@@ -146,7 +148,7 @@ impl Link {
         Ok(())
     }
 
-    /// Returns whether something was sent.
+    /// Returns whether anything was sent.
     async fn carry(&self, change: &KeyChange, key: &str) -> Result<bool, CarryError> {
         let version = VersionName::of(change.version, change.is_null).to_string();
         let source = Source {
@@ -175,8 +177,8 @@ impl Link {
         }
     }
 
-    /// Whether the other side may have this change already. While existing objects are looked at, it first gets the older versions of the
-    /// key: nothing can be put beneath a newer one.
+    /// Whether the destination may already have this change. During a resync, first sends the key's
+    /// older versions, because a version cannot be inserted below a newer one.
     async fn is_unsure_of(&self, change: &KeyChange, key: &str) -> Result<bool, CarryError> {
         if let Some(is_asked) = self.resyncs() {
             let versions = self.versions_here(key).await?;
@@ -203,13 +205,13 @@ impl Link {
         let until = here.filter(|version| version.is_marker && version.revision <= change.revision);
         let after = until.filter(|version| Some(version.revision) > there.newest);
         let here = after.count();
-        // It may have been removed for good meanwhile.
+        // The marker may have been permanently deleted in the meantime.
         Ok(here <= there.markers)
     }
 
-    /// Makes a delete marker.
+    /// Creates a delete marker at the destination.
     pub async fn hide(&self, key: &str) -> Result<bool, CarryError> {
-        // Each DELETE makes another marker.
+        // Not retried, because each DELETE creates another marker.
         self.ask(Ask::key(Method::DELETE, &self.to.bucket, key).once())
             .await?;
         Ok(true)

@@ -1,4 +1,4 @@
-//! Why a version was not carried over, and how long it is worth trying.
+//! Why a version was not replicated, and how many times to try.
 
 use http::StatusCode;
 
@@ -12,16 +12,17 @@ use crate::outbound::store::StoreError;
 pub enum CarryError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("it cannot be read here: {0}")]
+    #[error("cannot read the source version: {0}")]
     Here(#[from] OpError),
 }
 
-/// After so many attempts, an object that the other side refuses is given up.
+/// The number of attempts before an object that the destination rejects is abandoned.
 const FEW_TRIES: u32 = 4;
-/// The same, if the reason may also be a mistake that somebody repairs soon. With the pauses of a lane these are some minutes.
+/// The limit if the cause may be a misconfiguration that is fixed soon. With the delivery queue's
+/// backoff, this is several minutes.
 const MANY_TRIES: u32 = 12;
 
-/// Refusals that are about the whole site, the key or the bucket, and not about one object.
+/// Error codes that concern the whole site, the access key or the bucket, rather than one object.
 const OF_SITE: [&str; 12] = [
     "AuthorizationHeaderMalformed",
     "ExpiredToken",
@@ -38,7 +39,8 @@ const OF_SITE: [&str; 12] = [
 ];
 
 impl CarryError {
-    /// How often to try. `None`: until it succeeds, because everything else would fail, too.
+    /// The maximum number of attempts. `None` means retry until it succeeds, because every other
+    /// object would fail too.
     pub fn most_tries(&self) -> Option<u32> {
         match self {
             CarryError::Store(StoreError::Unreached(_)) => None,
@@ -64,7 +66,7 @@ impl CarryError {
         }
     }
 
-    /// Whether there is nothing to carry any more.
+    /// Whether the source version no longer exists.
     pub fn is_gone(&self) -> bool {
         matches!(
             self,
@@ -106,9 +108,10 @@ impl From<CarryError> for SendError {
 mod tests {
     use super::*;
 
-    /// One object that is refused for ever must not stop the others, and a site that is away must lose none.
+    /// An object that is always rejected must not block the others, and an offline site must not
+    /// lose any.
     #[test]
-    fn a_site_is_waited_for_and_a_refused_object_is_given_up() {
+    fn offline_site_is_retried_and_rejected_object_is_abandoned() {
         let tries =
             |status: u16, code| of_refusal(StatusCode::from_u16(status).unwrap_or_default(), code);
         for (status, code) in [

@@ -1,4 +1,4 @@
-//! The headers with which a version is stored over there. Pure.
+//! Builds the headers with which a version is stored at the destination. Pure.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
@@ -19,11 +19,11 @@ const LOCK_MODE: HeaderName = HeaderName::from_static("x-amz-object-lock-mode");
 const LOCK_UNTIL: HeaderName = HeaderName::from_static("x-amz-object-lock-retain-until-date");
 const LEGAL_HOLD: HeaderName = HeaderName::from_static("x-amz-object-lock-legal-hold");
 
-/// What is sent beside the bytes.
+/// The attributes that are sent with the data.
 pub struct Sent<'a> {
     pub record: &'a ObjectRecord,
     pub tags: &'a Tags,
-    /// `None`: the other bucket has no object lock.
+    /// `None` if the destination bucket has no object lock.
     pub lock: Option<&'a Lock>,
     /// `None`: the destination's default.
     pub storage_class: Option<&'a str>,
@@ -61,7 +61,7 @@ impl Sent<'_> {
         let tags = tags.collect::<Vec<_>>().join("&");
         put(TAGGING, (!tags.is_empty()).then_some(&*tags));
         let lock = self.lock.copied().unwrap_or_default();
-        // One that is over protects nothing, and is refused.
+        // An expired retention protects nothing and would be rejected.
         if let Some(retention) = lock.retention.filter(|lasts| lasts.until_ms > now_ms) {
             put(LOCK_MODE, Some(mode_name(retention.mode)));
             put(LOCK_UNTIL, Some(&rfc3339(retention.until_ms)));
@@ -80,9 +80,9 @@ mod tests {
     use crate::object::tags::Tagged;
     use crate::store::{LockMode, Retention};
 
-    /// Whoever fails over finds the objects as they were.
+    /// After a failover, objects must look the same as at the source.
     #[test]
-    fn a_replica_has_the_headers_metadata_tags_and_lock_of_its_source() {
+    fn replica_has_the_headers_metadata_tags_and_lock_of_its_source() {
         let record = ObjectRecord {
             headers: ContentHeaders {
                 content_type: Some("text/plain".to_owned()),

@@ -1,4 +1,4 @@
-//! A bucket here, and the bucket over there that gets its versions.
+//! A replication link: a source bucket and the destination bucket that receives its versions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,15 +22,15 @@ use crate::outbound::store::{Answer, Ask, Store, StoreError};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::tenant::own_name;
 
-/// Policies of the bucket see this user.
+/// The user name that the source bucket's policies see.
 const READER: &str = "s3-replication";
 const TURNS: usize = 1024;
-/// Another node may have carried changes of the last moments before this one began.
+/// Another node may have replicated changes from this period before this node took over.
 const OVERLAP_MS: u64 = 10_000;
 
 pub struct Link {
     pub ctx: OpContext,
-    /// Its row in group 0, and that of the lane.
+    /// The key of its row in group 0, and of its delivery queue's row.
     pub name: String,
     pub bucket: Bucket,
     pub to: Destination,
@@ -40,15 +40,15 @@ pub struct Link {
     pub(super) tries: Mutex<Tries>,
     rules: RwLock<Arc<Vec<Rule>>>,
     takes_locks: OnceCell<bool>,
-    /// Storage classes that the destination does not have.
+    /// Storage classes that the destination does not support.
     pub(super) rejected_classes: Mutex<BTreeSet<String>>,
-    /// Versions of one key go one after the other.
+    /// Serializes the versions of each key.
     turns: Vec<tokio::sync::Mutex<()>>,
-    /// Existing objects are looked at now, because somebody has asked for it (true) or a rule wants it (false).
+    /// Set during a resync: `true` if it was requested explicitly, `false` if a rule requires it.
     resyncs: Mutex<Option<bool>>,
-    /// Changes are gone, and the walk that makes up for them has not begun.
+    /// Changes were lost from the feed, and the resync that recovers them has not started.
     has_missed: AtomicBool,
-    /// Changes from before this time may be over there already.
+    /// Changes before this time may already be at the destination.
     unsure_until_ms: AtomicU64,
 }
 
@@ -79,7 +79,7 @@ impl Link {
         }
     }
 
-    /// Whether they are others than before.
+    /// Returns whether the rules changed.
     pub fn set_rules(&self, rules: Vec<Rule>) -> bool {
         let mut known = self.rules.write();
         let are_others = **known != rules;
@@ -93,7 +93,7 @@ impl Link {
         self.rules.read().clone()
     }
 
-    /// The bucket as its owner calls it.
+    /// The bucket's name as its owner knows it.
     pub fn own_name(&self) -> &str {
         own_name(&self.bucket.name)
     }
@@ -102,7 +102,7 @@ impl Link {
         BucketRef::named(self.own_name())
     }
 
-    /// Reads for the bucket's owner.
+    /// A caller that reads on behalf of the bucket owner.
     pub fn reader(&self) -> Caller {
         let tenant = self.bucket.name.split_once('/').map(|(tenant, _)| tenant);
         let reader = Principal::user(READER, self.bucket.tenant, &self.bucket.owner);
@@ -114,12 +114,12 @@ impl Link {
         Box::pin(self.store.call(ask)).await
     }
 
-    /// Nobody else carries versions of this key meanwhile.
+    /// Locks a key, so that no other task replicates its versions concurrently.
     pub async fn turn(&self, key: &[u8]) -> MutexGuard<'_, ()> {
         self.turns[xxh3_64(key) as usize % TURNS].lock().await
     }
 
-    /// Whether the other bucket has object lock. Asked once.
+    /// Whether the destination bucket has object lock. Queried once.
     pub async fn takes_locks(&self) -> Result<bool, CarryError> {
         let ask = || async {
             let ask = Ask::bucket(Method::GET, &self.to.bucket).query("object-lock", "");
@@ -134,7 +134,7 @@ impl Link {
                 tracing::warn!(bucket = %self.bucket.name, to = %self.to.site, "retention and legal holds are not replicated: the site's access key lacks s3:GetBucketObjectLockConfiguration");
             }
             let error = CarryError::from(error);
-            // Not all stores have this call, or let everybody ask.
+            // Not every store supports this call or allows every user to make it.
             match is_refused && error.most_tries().is_some() {
                 true => Ok(false),
                 false => Err(error),
@@ -148,7 +148,8 @@ impl Link {
         self.has_missed.store(false, Ordering::Release);
     }
 
-    /// Changes are gone. Newer ones must not be put over those until a walk has begun.
+    /// Records that changes were lost. Newer changes must not be written above them before a resync
+    /// has started.
     pub fn miss(&self) {
         self.has_missed.store(true, Ordering::Release);
         *self.resyncs.lock() = Some(true);
@@ -163,18 +164,18 @@ impl Link {
         *self.resyncs.lock() = None;
     }
 
-    /// `None`: no existing objects are looked at now.
+    /// Returns `None` if no resync is running.
     pub fn resyncs(&self) -> Option<bool> {
         *self.resyncs.lock()
     }
 
-    /// Whether a change of this time may be over there already.
+    /// Whether a change made at this time may already be at the destination.
     pub fn is_unsure(&self, time_ms: u64) -> bool {
         time_ms < self.unsure_until_ms.load(Ordering::Acquire)
     }
 }
 
-/// Where the first of the rules begins.
+/// The earliest feed position at which any of the rules starts.
 pub fn beginning(rules: &[Rule]) -> FeedToken {
     let since = rules.iter().map(|rule| rule.since.clone());
     since

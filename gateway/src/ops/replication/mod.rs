@@ -1,17 +1,20 @@
-//! Replication: versions of a bucket here become versions of a bucket in another store.
+//! Replication: copies the versions of a local bucket to a bucket in another store.
 //!
 //! ```text
 //!   rules (`rules`) ──> a link for each bucket and destination (`runner`)
-//!                         ├─ lane: changes, in the order of their keys (`carrier`)
-//!                         └─ walk over what was there before (`resync`)
-//!                              both: what does the other side have? (`there`)  what does it lack? sent (`send`)
+//!                         ├─ delivery queue: changes, ordered per key (`carrier`)
+//!                         └─ scan of existing objects (`resync`)
+//!                              both: check the destination (`there`), then send missing versions (`send`)
 //! ```
 //! Always true:
-//! * one way: an object that came by replication is never carried on;
-//! * the versions of a key arrive in their order, and a version that is there is not sent again;
-//! * what the other side refuses for good is counted and listed, and holds up nothing else.
+//! * replication is one-way: a replica is never replicated further;
+//! * the versions of a key arrive in order, and a version that the destination has is not sent
+//!   again;
+//! * a version that the destination permanently rejects is counted and listed, and blocks nothing
+//!   else.
 //!
-//! Elsewhere: what rules say (`object::replication`), how a replica is known (`object::replica`), which stores there are (`outbound::site`).
+//! Elsewhere: the rules (`object::replication`), how replicas are marked (`object::replica`), the
+//! remote stores (`outbound::site`).
 
 mod carrier;
 mod failure;
@@ -43,11 +46,11 @@ pub use rules::{
 pub use runner::run;
 pub use status::{LinkLine, links, start_resync};
 
-/// What this node has done since it started.
+/// This node's replication activity since startup.
 #[derive(Default)]
 pub struct Replications {
     sites: Mutex<BTreeMap<String, Arc<SiteCounts>>>,
-    /// Of the links that run here: site, and the lane's counts.
+    /// The site and delivery queue counters of each link that runs on this node.
     lanes: Mutex<BTreeMap<String, (String, Arc<Counts>)>>,
     wake: Notify,
     is_stopping: AtomicBool,
@@ -65,20 +68,20 @@ struct SiteCounts {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Replicated {
     pub site: String,
-    /// Versions and delete markers that the site has taken.
+    /// Versions and delete markers that the site accepted.
     pub sent: u64,
     /// Attempts that failed.
     pub failed: u64,
-    /// Versions that the site refused for good.
+    /// Versions that the site permanently rejected.
     pub given_up: u64,
-    /// Versions that only their client can read.
+    /// Versions skipped because only their client has the key.
     pub skipped: u64,
-    /// Age of the oldest change that waits.
+    /// Age of the oldest pending change.
     pub lag_ms: u64,
 }
 
 impl Replications {
-    /// Rules or sites have changed on this node.
+    /// Wakes the runner after rules or sites changed on this node.
     pub fn look(&self) {
         self.wake.notify_one();
     }
@@ -115,7 +118,7 @@ impl Replications {
 }
 
 impl OpContext {
-    /// What is copied to other stores.
+    /// The state of replication to other stores.
     pub fn replications(&self) -> &Replications {
         &self.inner.replications
     }

@@ -1,4 +1,5 @@
-//! What is kept of a link beside the position of its lane: a row of group 0, so that any node can go on and tell.
+//! A link's persistent state apart from its queue position. It is a row in group 0, so any node can
+//! resume the link and report on it.
 
 use bytes::Bytes;
 use minikv_core::kv::{Kv, KvError, SharedTable};
@@ -7,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 pub const TABLE: SharedTable = SharedTable::Replications;
 const MAX_TRIES: usize = 16;
-/// Versions that are listed by name. All are counted.
+/// The number of failed versions that are listed individually. All are counted.
 const MOST_LISTED: usize = 20;
 
-/// A version that the other side refused.
+/// A version that the destination rejected.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FailedVersion {
     pub key: String,
@@ -19,45 +20,46 @@ pub struct FailedVersion {
     pub time: String,
 }
 
-/// A walk over all versions of a bucket.
+/// A scan of all versions in a bucket.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Resync {
     /// In ms since 1970.
     pub begun_ms: u64,
-    /// 0: it goes on.
+    /// 0 while it is running.
     #[serde(default)]
     pub ended_ms: u64,
-    /// Somebody has asked for it, so all rules count. Otherwise those count that want what was there before them.
+    /// If it was requested explicitly, all rules apply. Otherwise only rules that replicate
+    /// existing objects apply.
     #[serde(default)]
     pub is_asked: bool,
-    /// All keys up to this one were looked at.
+    /// All keys up to this one have been checked.
     #[serde(default)]
     pub after: String,
-    /// How many.
+    /// The number of keys checked.
     #[serde(default)]
     pub keys: u64,
-    /// Versions and delete markers that the other side lacked.
+    /// Versions and delete markers that the destination was missing.
     #[serde(default)]
     pub sent: u64,
-    /// Why it does not go on now.
+    /// Why it is currently stalled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// Versions that were given up.
+    /// The number of abandoned versions.
     #[serde(default)]
     pub failed: u64,
-    /// The last of them.
+    /// The most recent failures.
     #[serde(default)]
     pub failures: Vec<FailedVersion>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resync: Option<Resync>,
-    /// Gaps of the lane after which a walk was begun.
+    /// The number of delivery queue gaps for which a resync was started.
     #[serde(default)]
     pub gaps: u64,
-    /// Rules for which existing objects were looked at.
+    /// Rules whose existing objects have been scanned.
     #[serde(default)]
     pub existing: Vec<String>,
 }
@@ -70,7 +72,7 @@ impl Report {
         self.failures.drain(..over);
     }
 
-    /// What was given up is tried again, too.
+    /// Also retries the abandoned versions.
     pub fn begin_resync(&mut self, now_ms: u64, is_asked: bool) {
         self.failed = 0;
         self.failures.clear();
@@ -85,12 +87,12 @@ impl Report {
         self.resync.as_ref().filter(|resync| resync.ended_ms == 0)
     }
 
-    /// One that cannot be read begins anew.
+    /// An unreadable row yields an empty report.
     pub fn decode(row: &[u8]) -> Report {
         serde_json::from_slice(row).unwrap_or_default()
     }
 
-    /// Returns what it is now.
+    /// Returns the updated report.
     pub async fn change(
         kv: &Kv,
         link: &str,
@@ -115,7 +117,7 @@ impl Report {
             }
         }
         Err(KvError::Unavailable(
-            "what is told of a replication changes too fast".to_owned(),
+            "too many concurrent updates to the replication status".to_owned(),
         ))
     }
 }

@@ -1,12 +1,13 @@
-//! Walks over all versions of a bucket, and sends what the other side lacks.
+//! Scans all versions of a bucket and sends those that the destination is missing.
 //!
 //! ```text
-//!   page of versions ── by key ── what is there? ── the versions after the newest of them, oldest first ── next page
+//!   page of versions ── by key ── check destination ── send newer versions, oldest first ── next page
 //! ```
 //! Always true:
-//! * after a restart it goes on where it was;
-//! * nothing is put beneath a newer version of the same key: S3 has no call for that;
-//! * a key that the other side does not let be looked at is given up after some tries, and holds up no other.
+//! * the scan resumes where it left off after a restart;
+//! * no version is inserted below a newer version of the same key, because S3 has no call for that;
+//! * a key that cannot be checked at the destination is abandoned after several attempts and does
+//!   not block other keys.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,18 +29,18 @@ use crate::outbound::store::StoreError;
 use crate::store::{ListItem, ListPoint, ListRequest, Version};
 
 const PAGE: u32 = 1_000;
-/// Keys at a time.
+/// The number of keys processed concurrently.
 const AT_ONCE: usize = 8;
-/// For one version that the other side refuses.
+/// The number of attempts for a version that the destination rejects.
 const TRIES: u32 = 3;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 const SAVE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// A version or delete marker here.
+/// A version or delete marker at the source.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Here {
-    /// As clients call it.
+    /// The version ID that clients see.
     pub name: String,
     pub revision: Revision,
     pub is_marker: bool,
@@ -59,7 +60,7 @@ impl Here {
 struct Key {
     name: String,
     versions: Vec<Here>,
-    /// How often it was tried.
+    /// The number of attempts so far.
     tried: u32,
 }
 
@@ -76,7 +77,7 @@ impl Key {
 type Keys = VecDeque<Key>;
 
 impl Link {
-    /// Until the end, or until another walk was asked for.
+    /// Runs until the scan is complete or another resync is requested.
     pub async fn walk(&self, mut resync: Resync) {
         let jobs = self.ctx.outbound().kv().jobs();
         let job = jobs.register_for("replication-resync", &self.bucket.name);
@@ -135,7 +136,7 @@ impl Link {
         }
     }
 
-    /// False: another walk was asked for.
+    /// Returns `false` if another resync was requested.
     async fn save_walk(&self, resync: &Resync) -> bool {
         let is_same = |known: &Resync| known.begun_ms == resync.begun_ms;
         loop {
@@ -147,14 +148,14 @@ impl Link {
             });
             match saved.await {
                 Ok(report) => return report.resync.as_ref().is_some_and(is_same),
-                // The end must be written: otherwise the next node begins in the middle.
+                // Completion must be recorded, or the next node would resume in the middle.
                 Err(_) if resync.ended_ms > 0 => clock::sleep(SHORTEST_PAUSE).await,
                 Err(_) => return true,
             }
         }
     }
 
-    /// As `bring_up`, until the other side has refused it often enough.
+    /// Like `bring_up`, but abandons the key once the destination has rejected it too often.
     async fn bring_up_or_give_up(
         &self,
         mut key: Key,
@@ -177,7 +178,8 @@ impl Link {
         }
     }
 
-    /// Sends those versions of a key, newest first, that the other side lacks. Returns how many.
+    /// Sends the versions that the destination is missing, and returns how many. `versions` is
+    /// ordered newest first.
     pub async fn bring_up(
         &self,
         key: &str,
@@ -199,7 +201,8 @@ impl Link {
             }
             if self.bring(key, version, cause).await? {
                 sent += 1;
-                // A version hides the markers that were there: without one of its own, the object would be back.
+                // The new version covers the existing markers. Later markers must be sent, or the
+                // object would reappear.
                 markers = 0;
             }
         }
@@ -262,7 +265,7 @@ impl Link {
         Ok((versions.collect(), scanned.next))
     }
 
-    /// The keys after this one, and whether these are the last.
+    /// Returns the keys that follow `after`, and whether this is the last page.
     async fn page(&self, after: &str) -> Result<(Keys, bool), OpError> {
         let request = ListRequest {
             after: after.to_owned().into(),
@@ -275,7 +278,7 @@ impl Link {
         if next.is_some()
             && let Some(Key { name: last, .. }) = keys.pop_back()
         {
-            // The page may end among its versions.
+            // The page may end partway through this key's versions.
             if keys.is_empty() {
                 let all = self.versions_here(&last).await?;
                 keys.push_back(Key::new(last, all));
@@ -303,7 +306,7 @@ impl Link {
             let before = found.len();
             found.extend(here.map(Here::of));
             match next {
-                // Others begin with the same letters.
+                // Other keys may share this prefix.
                 Some(next) if found.len() - before == versions.len() => from = next,
                 _ => return Ok(found),
             }

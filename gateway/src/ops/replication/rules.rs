@@ -1,8 +1,10 @@
 //! GetBucketReplication, PutBucketReplication, DeleteBucketReplication.
 //!
 //! Always true:
-//! * a rule is taken only if its bucket exists over there, has versions, and is not replicated back to this one, as far as the other side tells;
-//! * a rule that is put begins at that moment, and one that was there before goes on from where it was, also if it says something else now.
+//! * a rule is accepted only if its destination bucket exists, has versioning enabled and, as far
+//!   as the destination reports, does not replicate back to this bucket;
+//! * a new rule starts at the moment it is set, and an existing rule continues from its current
+//!   position even if it was modified.
 
 use std::collections::BTreeMap;
 
@@ -19,17 +21,17 @@ use crate::store::Versioning;
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::identity::change::ChangeError;
 
-/// Headers of GetBucketReplication's answer, by which two stores learn that they would copy in a circle.
+/// GetBucketReplication response headers that let two stores detect a replication cycle.
 pub const STORE: &str = "x-minikv-store";
 pub const LEADS_TO: &str = "x-minikv-replicates-to";
 
-/// What GetBucketReplication tells.
+/// The result of GetBucketReplication.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Configured {
     pub replication: Option<Replication>,
     /// The id of this store.
     pub store: String,
-    /// Stores and buckets that rules lead to: `ID/BUCKET, ID/BUCKET`.
+    /// The destination stores and buckets of the rules: `ID/BUCKET, ID/BUCKET`.
     pub leads_to: String,
 }
 
@@ -66,7 +68,7 @@ pub async fn delete_bucket_replication(
     Ok(())
 }
 
-/// Replaces all rules of a bucket. The first one switches the feed of changes on.
+/// Replaces all rules of a bucket. The first rule enables the change feed.
 pub async fn put_bucket_replication(
     ctx: &OpContext,
     caller: &Caller,
@@ -128,8 +130,8 @@ fn site_error(error: ChangeError, Destination { site, bucket }: &Destination) ->
     }
 }
 
-/// Refuses a destination that cannot take versions, or that is replicated to `own`: this store and bucket. Returns the id of its store, if it
-/// tells one.
+/// Rejects a destination that does not support versions or that replicates to `own` (this store and
+/// bucket). Returns the destination's store ID, if it reports one.
 async fn ask_destination(
     ctx: &OpContext,
     to: &Destination,
@@ -145,12 +147,12 @@ async fn ask_destination(
             "Destination bucket must exist: the site {site} has no bucket {bucket}"
         )),
         _ => OpError::Request(format!(
-            "The site {site} was asked for its bucket {bucket}, and {error}. minikv site test {site} tells more"
+            "The request for bucket {bucket} at site {site} failed: {error}. Run minikv site test {site} for details"
         )),
     })?;
     if versioning.xml().text_of("Status") != "Enabled" {
         return Err(OpError::Request(format!(
-            "Destination bucket must have versioning enabled: {bucket} of the site {site} has not"
+            "Destination bucket must have versioning enabled: it is not enabled on bucket {bucket} at site {site}"
         )));
     }
     let told = replication_there(&store, bucket).await;
@@ -161,13 +163,14 @@ async fn ask_destination(
         || there.is_some_and(|there| format!("{there}/{bucket}") == own)
     {
         return Err(OpError::Request(format!(
-            "Replication goes one way: the bucket {bucket} of the site {site} is replicated to this one. Delete its rules first, then put these"
+            "Replication is one-way: bucket {bucket} at site {site} is already replicated to this bucket. Delete its rules first, then retry"
         )));
     }
     Ok(there.map(str::to_owned))
 }
 
-/// What the answer says beside its document. Other stores, and keys that may not ask, tell nothing: replicas are never carried on anyway.
+/// Returns the destination's GetBucketReplication response headers. Other stores, and keys without
+/// permission, reveal nothing. That is safe because replicas are never replicated further.
 async fn replication_there(store: &Store, bucket: &str) -> HeaderMap {
     let ask = Ask::bucket(Method::GET, bucket).query("replication", "");
     match store.call(ask).await {

@@ -1,11 +1,12 @@
-//! One node replicates for the whole cluster: the one that leads group 0.
+//! Runs replication for the whole cluster on the leader of group 0.
 //!
 //! ```text
-//!   group 0 may have changed ── sites, rules of all buckets ── a link for each bucket and destination: its lane, and a walk if one is due
+//!   group 0 may have changed ── sites, rules of all buckets ── a link for each bucket and destination: its queue, and a resync if due
 //! ```
 //! Always true:
-//! * without sites this reads two empty tables when group 0 has changed, and nothing else;
-//! * after a change of leadership two nodes may replicate for a moment. The new one asks the other side what it has, before it sends.
+//! * without sites, this only reads two empty tables when group 0 changes;
+//! * after a leadership change, two nodes may briefly replicate at once. The new leader checks the
+//!   destination before it sends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ use crate::outbound::lane::{Counts, Lane};
 use crate::outbound::progress::{self, Progress};
 use crate::tenancy::identity::change::ChangeError;
 
-/// A change on another node is seen this late. It loses nothing: rules know where they begin.
+/// The maximum delay before a change made on another node is noticed. Nothing is lost, because each
+/// rule records its start position.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A bucket that is to be replicated to one destination.
@@ -38,12 +40,12 @@ pub struct Wanted {
 }
 
 struct Running {
-    /// The row of the site that it was started with.
+    /// The site's row when the link was started.
     site: Bytes,
     link: Arc<Link>,
     lane: Arc<Lane>,
     work: JoinHandle<()>,
-    /// The beginning of the walk names it.
+    /// The running resync, identified by its start time.
     walk: Option<(u64, JoinHandle<()>)>,
 }
 
@@ -58,14 +60,14 @@ impl Drop for Running {
 
 type Links = BTreeMap<String, Running>;
 
-/// By the names of their rows.
+/// Returns the configured links, keyed by row name.
 pub fn wanted(buckets: Vec<Bucket>) -> BTreeMap<String, Wanted> {
     let mut links: BTreeMap<String, Wanted> = BTreeMap::new();
     for bucket in buckets {
         let rules = match Replication::of_settings(&bucket.settings) {
             Ok(rules) => rules.unwrap_or_default().rules,
             Err(error) => {
-                tracing::error!(bucket = %bucket.name, %error, "the replication rules of a bucket cannot be read; nothing of it is replicated");
+                tracing::error!(bucket = %bucket.name, %error, "cannot read a bucket's replication rules; the bucket is not replicated");
                 continue;
             }
         };
@@ -83,7 +85,7 @@ pub fn wanted(buckets: Vec<Bucket>) -> BTreeMap<String, Wanted> {
     links
 }
 
-/// Rules that want what was there before them, by when they began.
+/// The rules that replicate existing objects, identified by ID and start position.
 fn with_existing(rules: &[Rule]) -> Vec<String> {
     let wants = |rule: &&Rule| rule.is_enabled && rule.has_existing == Some(true);
     let name = |rule: &Rule| format!("{} {}", rule.id, hex(&rule.since.to_bytes()));
@@ -105,13 +107,13 @@ pub async fn run(ctx: OpContext) {
             led => arrange(&ctx, &mut links).await.map(|()| led),
         };
         seen = job.report(arranged).unwrap_or(seen);
-        // Either way it looks again.
+        // A timeout and a wakeup both trigger another check.
         _ = clock::timeout(LOOK_INTERVAL, state.wake.notified()).await;
     }
     for (name, running) in &links {
         running.work.abort();
         if let Err(error) = running.lane.save().await {
-            tracing::debug!(link = %name, %error, "its position was not written; some versions are looked at again");
+            tracing::debug!(link = %name, %error, "cannot save the replication position; some versions will be checked again");
         }
     }
 }
@@ -124,7 +126,7 @@ fn end(ctx: &OpContext, links: &mut Links, stays: impl Fn(&String) -> bool) {
         .retain(|name, _| stays(name));
 }
 
-/// Starts and ends links, so that they are as sites and rules say.
+/// Starts and stops links to match the sites and rules.
 async fn arrange(ctx: &OpContext, links: &mut Links) -> Result<(), KvError> {
     let kv = ctx.outbound().kv();
     let sites: BTreeMap<Bytes, Bytes> = kv
@@ -150,7 +152,7 @@ async fn arrange(ctx: &OpContext, links: &mut Links) -> Result<(), KvError> {
                 && old.tenant == new.tenant
         });
         if !is_same {
-            // Its successor goes on from there.
+            // Its replacement resumes from the saved position.
             running.work.abort();
             if now.is_some() {
                 running.lane.save().await?;
@@ -185,7 +187,7 @@ async fn arrange(ctx: &OpContext, links: &mut Links) -> Result<(), KvError> {
     Ok(())
 }
 
-/// The rules of a link are gone, and what was told of it goes with them.
+/// Deletes the stored state of a link whose rules were removed.
 async fn forget(ctx: &OpContext, name: &str) -> Result<(), KvError> {
     let kv = ctx.outbound().kv();
     for table in [SharedTable::Deliveries, report::TABLE] {
@@ -209,7 +211,7 @@ async fn start(
         .site_for(&wanted.to.site, wanted.bucket.tenant)
         .await?;
     if site != *row {
-        let why = "the site has just been defined anew".to_owned();
+        let why = "the site was just redefined".to_owned();
         return Err(KvError::Unavailable(why).into());
     }
     let (kept, revision) = progress::read(kv, name).await?;
@@ -218,14 +220,15 @@ async fn start(
     let to = (wanted.to.clone(), store);
     let link = Arc::new(Link::new(ctx, name, wanted.bucket.clone(), to, origin));
     link.set_rules(wanted.rules.clone());
-    // Before the lane begins: it must not put newer versions over those that are still to come.
+    // Do this before the queue starts, so that it does not write newer versions above older ones
+    // that are still to be sent.
     if let Some(resync) = tell(ctx, name, &wanted.rules, kept.told.gaps)
         .await?
         .running()
     {
         link.begin_resync(resync.is_asked);
     }
-    // A rule that was deleted and put again does not begin before it was put.
+    // A rule that was deleted and recreated starts no earlier than its recreation.
     let now = Progress {
         token: kept.token.later(&beginning(&wanted.rules)),
         told: kept.told,
@@ -253,7 +256,8 @@ async fn start(
     })
 }
 
-/// Begins a walk in the link's row if existing objects are to be looked at and were not yet, or if the lane has missed changes.
+/// Starts a resync in the link's row if existing objects still need to be scanned, or if the queue
+/// has missed changes.
 async fn tell(ctx: &OpContext, name: &str, rules: &[Rule], gaps: u64) -> Result<Report, KvError> {
     let existing = with_existing(rules);
     let now_ms = ctx.now_ms();
@@ -262,7 +266,8 @@ async fn tell(ctx: &OpContext, name: &str, rules: &[Rule], gaps: u64) -> Result<
         if gaps > report.gaps {
             report.begin_resync(now_ms, true);
         } else if is_new {
-            // One that somebody has asked for looks at everything, and has passed keys that only the new rule wants.
+            // A requested resync must still cover all rules. It restarts because it has skipped
+            // keys that only the new rule matches.
             let is_asked = report.running().is_some_and(|running| running.is_asked);
             report.begin_resync(now_ms, is_asked);
         }

@@ -1,15 +1,16 @@
-//! Sends a version to the other side: content, headers, metadata, tags, lock.
+//! Sends a version to the destination: content, headers, metadata, tags and lock.
 //!
 //! ```text
 //!   one piece                       GET ──> PUT, with its checksum
 //!   uploaded in parts               each part ──> the same part there, so that the ETag stays
-//!   one piece that is very large    stretches of it ──> parts
+//!   one piece that is very large    byte ranges ──> parts
 //! ```
 //! Always true:
-//! * bytes go through without being held in memory. Encrypted and compressed ones leave as plain content, over the connection of the site;
-//! * the other side checks what arrives against the checksum that was made when the version was written here. If it lacks that
-//!   algorithm, it checks the MD5 of each part;
-//! * an upload that fails leaves no parts.
+//! * data is streamed, not buffered in memory. Encrypted and compressed objects are sent as
+//!   plaintext over the site's connection;
+//! * the destination verifies the data against the checksum computed when the version was written
+//!   at the source. If it does not support that algorithm, it verifies the MD5 of each part;
+//! * a failed upload leaves no parts behind.
 
 use std::io;
 use std::ops::Range;
@@ -41,29 +42,31 @@ use crate::outbound::store::{Answer, Ask};
 use crate::outbound::xml::escaped;
 use crate::store::Content;
 
-/// A larger one goes in parts, so that a broken connection does not cost all of it.
+/// Larger objects are sent in parts, so that a broken connection does not restart the whole
+/// transfer.
 const LARGEST_PUT: u64 = 64 << 20;
 const OWN_PART: u64 = 16 << 20;
-/// Parts of one version that are on their way at the same time.
+/// The number of parts of one version that are sent concurrently.
 const AT_ONCE: usize = 4;
 /// S3's limit for one object.
 const MAX_TAGS: usize = 10;
 
-/// A version here.
+/// A version at the source.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
     pub key: &'a str,
-    /// As clients name it.
+    /// The version ID that clients see.
     pub version: &'a str,
     pub revision: Revision,
 }
 
-/// Why a version is looked at, and with that, which rules count.
+/// Why a version is being considered, which determines the rules that apply.
 #[derive(Clone, Copy, Debug)]
 pub enum Cause<'a> {
-    /// It was written or hidden: rules that were there by then.
+    /// A write or a delete marker. Rules that existed at that time apply.
     Change(&'a KeyChange),
-    /// Somebody looks at all versions: all rules, or only those that want what was there before them.
+    /// A resync. All rules apply if it was requested; otherwise only those that replicate existing
+    /// objects.
     Walk { is_asked: bool },
 }
 
@@ -76,17 +79,19 @@ impl Cause<'_> {
     }
 }
 
-/// How a version is cut.
+/// How a version is split into parts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Cut {
-    /// Of the parts.
+    /// The part numbers.
     numbers: Vec<u32>,
-    /// Stretches of `OWN_PART` bytes. Otherwise they are as the client has uploaded them.
+    /// If set, the parts are ranges of `OWN_PART` bytes. Otherwise they are the parts that the
+    /// client uploaded.
     is_own: bool,
 }
 
 impl Cut {
-    /// `parts`: their numbers, if there are any. `None`: it goes in one piece.
+    /// `parts` holds the version's part numbers, if any. Returns `None` if the version is sent in
+    /// one piece.
     fn of(parts: Vec<u32>, size: u64, checksum: Option<&Checksum>) -> Option<Cut> {
         if !parts.is_empty() {
             return Some(Cut {
@@ -94,7 +99,7 @@ impl Cut {
                 is_own: false,
             });
         }
-        // Only some checksums can be checked when a version is put together from stretches.
+        // Only some checksums can be verified when a version is assembled from ranges.
         let is_joined =
             checksum.is_some_and(|sum| sum.algorithm.default_kind() == Kind::FullObject);
         (size > LARGEST_PUT && is_joined).then(|| Cut {
@@ -104,25 +109,25 @@ impl Cut {
     }
 }
 
-/// An upload over there.
+/// A multipart upload at the destination.
 #[derive(Clone, Copy)]
 struct Upload<'a> {
     source: Source<'a>,
     id: &'a str,
     cut: &'a Cut,
-    /// Of the object, in bytes.
+    /// The object's size in bytes.
     size: u64,
     /// The object's checksum, if the upload was created with its algorithm. Every part then needs a checksum, too.
     checksum: Option<&'a Checksum>,
 }
 
-/// The bytes of a part, counted from 1.
+/// The byte range of a part. Parts are numbered from 1.
 fn stretch(number: u32, size: u64) -> Range<u64> {
     let start = u64::from(number - 1) * OWN_PART;
     start..(start + OWN_PART).min(size)
 }
 
-/// Why reading broke off here, while the other side was sent what was read.
+/// The error that interrupted the local read while its data was being streamed to the destination.
 type Fault = Arc<Mutex<Option<KvError>>>;
 
 fn outgoing(content: Content, fault: Fault) -> Outgoing {
@@ -163,12 +168,12 @@ impl Link {
         }
     }
 
-    /// Sends a version, if a rule wants it. Returns whether it did.
+    /// Sends a version if a rule matches it. Returns whether it was sent.
     pub async fn send(&self, source: Source<'_>, cause: Cause<'_>) -> Result<bool, CarryError> {
         let (asked, reader) = (self.get(source), self.reader());
         let access = permit(&self.ctx, &reader, &asked).await?;
         let FoundObject { version, head, .. } = find(&self.ctx, &access, &asked).await?;
-        // Another one is the null version by now.
+        // The null version has since been replaced.
         let is_other = head.revision != source.revision;
         if is_other || head.is_replica {
             return Ok(false);
@@ -263,7 +268,7 @@ impl Link {
         };
         let mut checksum = head.record.checksum.as_ref();
         let mut created = create(checksum).await;
-        // Not every store has every algorithm.
+        // Not every store supports every algorithm.
         let unsupported = [
             "InvalidArgument",
             "InvalidRequest",
@@ -320,7 +325,7 @@ impl Link {
         Ok(())
     }
 
-    /// Sends a part, and returns its line for the list of parts.
+    /// Sends a part and returns its entry for the part list.
     async fn part(&self, upload: Upload<'_>, number: u32) -> Result<String, CarryError> {
         let mut backoff = self.store.policy().backoff();
         loop {
@@ -332,7 +337,7 @@ impl Link {
         }
     }
 
-    /// Reads a part for its checksum alone, which must be known before the part is sent.
+    /// Reads a part only to compute its checksum, which must be known before the part is sent.
     async fn checksum_of(
         &self,
         content: Content,
@@ -401,14 +406,14 @@ mod tests {
     use crate::object::checksum::Algorithm;
 
     #[test]
-    fn parts_stay_as_they_were_and_only_what_is_very_large_is_cut() {
+    fn parts_are_preserved_and_only_large_objects_are_split() {
         let crc = Checksum::full(Algorithm::Crc64Nvme, vec![0; 8]);
         let sha = Checksum::full(Algorithm::Sha256, vec![0; 32]);
         let large = LARGEST_PUT + 1;
         let theirs = Cut::of(vec![1, 5], 5, Some(&crc)).unwrap();
         assert_eq!((theirs.numbers, theirs.is_own), (vec![1, 5], false));
         assert_eq!(Cut::of(vec![], LARGEST_PUT, Some(&crc)), None);
-        // Its checksum could not be checked any more.
+        // Splitting would make its checksum unverifiable.
         assert_eq!(Cut::of(vec![], large, Some(&sha)), None);
         let own = Cut::of(vec![], large, Some(&crc)).unwrap();
         assert!(own.is_own);

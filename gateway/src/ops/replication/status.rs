@@ -1,4 +1,5 @@
-//! What `minikv replication status` shows, on any node: what waits is read from the feed, behind the position that was written last.
+//! The data for `minikv replication status`, available on any node. Pending changes are read from
+//! the feed, starting at the last saved position.
 
 use minikv_core::kv::{ChangeFilter, ChangesError, Kv};
 use schemars::JsonSchema;
@@ -12,7 +13,7 @@ use crate::ops::OpContext;
 use crate::outbound::progress;
 use crate::tenancy::identity::change::ChangeError;
 
-/// More are not counted.
+/// Counting stops at this limit.
 const MOST_COUNTED: u64 = 10_000;
 const PAGE: usize = 1_000;
 
@@ -21,28 +22,28 @@ const PAGE: usize = 1_000;
 pub struct LinkLine {
     pub bucket: String,
     pub site: String,
-    /// At the site.
+    /// The destination bucket at the site.
     pub destination: String,
-    /// Ids of the rules.
+    /// The rule IDs.
     pub rules: Vec<String>,
-    /// Changes that are still to be carried over, up to 10,000.
+    /// Changes that are not replicated yet, counted up to 10,000.
     pub waiting: u64,
-    /// When the oldest of them happened.
+    /// The time of the oldest pending change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_since: Option<String>,
-    /// Why they wait.
+    /// Why the changes are pending.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Versions that the site refused for good, since the last walk began.
+    /// Versions that the site permanently rejected since the last resync started.
     pub failed: u64,
-    /// The last of them.
+    /// The most recent failures.
     pub failures: Vec<FailedVersion>,
-    /// The last walk over existing objects.
+    /// The most recent resync of existing objects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resync: Option<Resync>,
 }
 
-/// By bucket and destination.
+/// Sorted by bucket and destination.
 pub async fn links(ctx: &OpContext) -> Result<Vec<LinkLine>, ChangeError> {
     let kv = ctx.outbound().kv();
     let mut lines = Vec::new();
@@ -62,7 +63,7 @@ async fn line(ctx: &OpContext, name: &str, wanted: &Wanted) -> Result<LinkLine, 
     let (progress, _) = progress::read(kv, name).await?;
     let progress = progress.unwrap_or_default();
     let (waiting, since_ms) = waiting(kv, wanted, &progress).await?;
-    // One that cannot be used has no lane that could say so.
+    // An unusable site has no delivery queue to report the error.
     let error = match ctx
         .outbound()
         .site_for(&wanted.to.site, wanted.bucket.tenant)
@@ -85,7 +86,7 @@ async fn line(ctx: &OpContext, name: &str, wanted: &Wanted) -> Result<LinkLine, 
     })
 }
 
-/// How many changes, and when the oldest happened.
+/// Returns the number of pending changes and the time of the oldest.
 async fn waiting(
     kv: &Kv,
     wanted: &Wanted,
@@ -100,7 +101,7 @@ async fn waiting(
     loop {
         let page = match kv.changes(&after, &filter, PAGE).await {
             Ok(page) => page,
-            // The lane begins a walk.
+            // The delivery queue will start a resync.
             Err(ChangesError::TooOld) => return Ok((count, since_ms)),
             Err(ChangesError::Kv(error)) => return Err(error.into()),
         };
@@ -120,7 +121,8 @@ async fn waiting(
     }
 }
 
-/// Lets everything be looked at that is in a bucket. `bucket`: as the directory knows it. Returns how many destinations it has.
+/// Starts a resync of a whole bucket, given its name in the directory. Returns the number of
+/// destinations.
 pub async fn start_resync(ctx: &OpContext, bucket: &str) -> Result<usize, ChangeError> {
     let kv = ctx.outbound().kv();
     let links = wanted(kv.all_buckets().await?).into_iter();
@@ -129,7 +131,7 @@ pub async fn start_resync(ctx: &OpContext, bucket: &str) -> Result<usize, Change
         .collect();
     if links.is_empty() {
         return Err(ChangeError::NotFound(format!(
-            "no bucket {bucket} is replicated; minikv replication status shows all that are, PutBucketReplication makes rules"
+            "no bucket {bucket} is replicated; list replicated buckets with minikv replication status, or add rules with PutBucketReplication"
         )));
     }
     let now_ms = ctx.now_ms();

@@ -1,10 +1,11 @@
-//! What the other side has of a key.
+//! Determines which versions of a key the destination has.
 //!
 //! ```text
-//!   over there   marker  marker  ours 2a1000  somebody else's  ours 2a0000       newest first
+//!   destination  marker  marker  ours 2a1000  another writer's ours 2a0000       newest first
 //!                └── 2 ──┘       └ newest
 //! ```
-//! Always true: ours arrive in their order. So all that is older than the newest of ours is there, or was given up.
+//! Always true: our versions arrive in order, so every version older than our newest one is present
+//! or was abandoned.
 
 use http::Method;
 use minikv_core::kv::Revision;
@@ -14,14 +15,14 @@ use crate::object::{metadata, replica};
 use crate::outbound::store::{Answer, Ask, StoreError};
 use crate::outbound::xml::{Element, url_decoded};
 
-/// Versions of others are looked at until one of ours is found, but not for ever.
+/// The maximum number of versions checked while searching for one of ours.
 const MOST_HEADS: usize = 100;
-/// More than a mark takes up as a header.
+/// An upper bound on the size of the mark header.
 const MARK_BYTES: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct There {
-    /// The newest version that came from here.
+    /// The newest version that came from this store.
     pub newest: Option<Revision>,
     /// Delete markers above it.
     pub markers: usize,
@@ -33,7 +34,7 @@ enum Listed {
     Version(String),
 }
 
-/// A version at the destination that came from here.
+/// A version at the destination that came from this store.
 pub struct Replica {
     pub id: String,
     revision: Revision,
@@ -120,7 +121,8 @@ impl Link {
         .await
     }
 
-    /// Reads the mark of the version that responded to a HEAD. `None`: it did not come from here.
+    /// Reads the mark from a HEAD response. Returns `None` if the version did not come from this
+    /// store.
     async fn identify(&self, head: &Answer, key: &str) -> Result<Option<Replica>, StoreError> {
         let id = head.header("x-amz-version-id").unwrap_or("null");
         let replica = |mark: &str, is_tag: bool| {
@@ -171,7 +173,7 @@ fn is_hidden(error: &StoreError) -> bool {
     }
 }
 
-/// Of a page that may have other keys, which begin in the same way.
+/// Extracts one key's versions from a page that may include other keys with the same prefix.
 fn versions_of(page: &Element, key: &str) -> Vec<Listed> {
     let of_key = |line: &&Element| url_decoded(line.text_of("Key")) == key;
     let lines = page.children.iter().filter(of_key);
@@ -190,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_of_versions_is_read_for_one_key_only() {
+    fn version_listing_is_filtered_to_one_key() {
         let page = "<ListVersionsResult><Prefix>a%20b</Prefix><DeleteMarker><Key>a%20b</Key><VersionId>3</VersionId></DeleteMarker>\
                     <Version><Key>a%20b</Key><VersionId>2</VersionId></Version><Version><Key>a%20bc</Key><VersionId>1</VersionId></Version>\
                     </ListVersionsResult>";
