@@ -1,4 +1,4 @@
-//! Measures the engines and the table of places, for docs/decisions/bloom-filters.md:
+//! Measures the engines and the location index, for docs/decisions/bloom-filters.md:
 //! `cargo run --release -p minikv-core --example engine_figures -- DIRECTORY [ROWS]`.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
@@ -19,7 +19,7 @@ use minikv_core::env::Env;
 use minikv_core::ids::{GroupId, PayloadId};
 use minikv_core::log::{CompleteUpTo, Item, Place, Position, Stream};
 
-/// User and system time of the process, with threads that have ended. In steps of 10 ms.
+/// User and system time of the process, including finished threads, with a resolution of 10 ms.
 fn cpu() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap().split(' ').collect();
@@ -65,7 +65,8 @@ fn mix(n: u64) -> u64 {
     n ^ (n >> 33)
 }
 
-/// A key like that of a `current` row: space, kind, bucket, key. With its row it has about 150 bytes.
+/// A key like that of a `current` row: space, kind, bucket, key. Key and row together are about 150
+/// bytes.
 fn key(n: u64) -> Bytes {
     let hash = mix(n);
     let mut key = vec![0, (hash % 32) as u8, 1, 0, 0, 0, 0, 0, 0, 0, 1];

@@ -1,8 +1,9 @@
-//! What the writes of a log and the reads of objects cost on this disk, by the way they are made.
+//! Measures the cost of log writes and object reads on this disk, for each I/O method.
 //!
-//! `bench-disk DIR [TOTAL-MIB]` writes files of its own in DIR, removes them, and prints two tables: appending batches, each made durable
-//! before the next, and reading at random. CPU is user and system time of all threads of this process, io_uring's workers included.
-//! The median of three runs, the ways in turn.
+//! `bench-disk DIR [TOTAL-MIB]` writes temporary files in DIR, removes them, and prints two tables:
+//! appending batches, each made durable before the next, and random reads. CPU is the user and
+//! system time of all threads of this process, including io_uring's workers. Each figure is the
+//! median of three runs, with the methods taking turns.
 
 use std::fs::{File, OpenOptions};
 use std::os::fd::AsRawFd;
@@ -17,14 +18,14 @@ type Failed = Box<dyn std::error::Error>;
 const BLOCK: usize = 4096;
 const O_DIRECT: i32 = rustix::fs::OFlags::DIRECT.bits() as i32;
 
-/// How room is made before it is written to.
+/// How file space is allocated before it is written.
 #[derive(Clone, Copy, PartialEq)]
 enum Room {
     /// The file grows by writing.
     Grows,
     /// posix_fallocate.
     Reserved,
-    /// Written with zeros before, and fsynced: what recycling a segment would give.
+    /// Filled with zeros and fsynced in advance, like a recycled segment.
     Written,
 }
 
@@ -48,7 +49,7 @@ struct Cost {
     wall: f64,
 }
 
-/// Memory whose address is a multiple of a block.
+/// Block-aligned memory.
 struct Aligned {
     memory: Vec<u8>,
     skip: usize,
@@ -117,7 +118,7 @@ fn append(
             for at in (0..total).step_by(zeros.len()) {
                 file.write_all_at(&zeros[..zeros.len().min(total - at)], at as u64)?;
             }
-            // Its pages are dropped, so that no way finds them there already.
+            // Drop the file's pages, so that no method starts with them cached.
             file.sync_all()?;
             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
         }
@@ -128,7 +129,7 @@ fn append(
         .write(true)
         .custom_flags(flags)
         .open(path)?;
-    // Where the bytes come from: more than a cache holds.
+    // The source buffer is larger than a CPU cache.
     let source = vec![7_u8; (32 << 20) + batch];
     let mut buffer = Aligned::new(batch);
     let mut ring = IoUring::new(8)?;
@@ -178,7 +179,8 @@ fn read(
 ) -> Result<Cost, Failed> {
     let mut buffers: Vec<Vec<u8>> = vec![vec![0; size]; depth];
     let mut ring = IoUring::new(64)?;
-    // A step that is coprime to the number of places: each once, in no order that reads ahead.
+    // The step is coprime to the number of offsets, so each is read once, in an order that defeats
+    // read-ahead.
     let places = len / size;
     let place = |n: usize| ((n * 7919) % places * size) as u64;
     measured(|| {
@@ -218,7 +220,7 @@ fn main() -> Result<(), Failed> {
     println!("appending, each batch durable before the next:");
     println!(
         "{:>8}  {:9} {:8} {:8} {:>9} {:>10} {:>9}",
-        "batch", "room", "cache", "call", "us CPU", "CPU-s/GB", "us wall"
+        "batch", "space", "cache", "call", "us CPU", "CPU-s/GB", "us wall"
     );
     for batch in [4 << 10, 36 << 10, 1 << 20, 4 << 20] {
         let bytes = (total.min(batch * 2000) / batch * batch).max(batch);
@@ -283,7 +285,7 @@ fn main() -> Result<(), Failed> {
                     let mut costs = Vec::new();
                     for _ in 0..3 {
                         if cached {
-                            // Once before, so that all of it is there.
+                            // Warm the page cache.
                             read(&file, total, size, count, depth, Call::Plain)?;
                         } else {
                             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;

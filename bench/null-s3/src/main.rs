@@ -1,8 +1,10 @@
-//! The idealised server: the wire that we use (hyper, s3s, SigV4) over a storage that drops what it gets and makes up what is read.
-//! What minikv costs beyond it is minikv's own; `bench/run.sh` measures both in the same run.
+//! An idealized server: minikv's protocol stack (hyper, s3s, SigV4) over a store that discards
+//! writes and synthesizes reads. Any cost above this baseline is minikv's own; `bench/run.sh`
+//! measures both in the same run.
 //!
-//! `null-s3 HOST:PORT ACCESS SECRET [--md5]`; with `--md5` the ETag is computed, as every server has to.
-//! GET answers as many bytes as the last PUT brought, so that a reader finds what it expects.
+//! `null-s3 HOST:PORT ACCESS SECRET [--md5]`; with `--md5` it computes the ETag, as any real server
+//! must. GET returns as many bytes as the last PUT sent, so that readers get the length they
+//! expect.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -25,7 +27,7 @@ struct Null {
 
 const NO_MD5: &str = "d41d8cd98f00b204e9800998ecf8427e";
 
-/// Pieces of what a GET answers.
+/// The source of GET response bodies.
 static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
 
 #[async_trait::async_trait]

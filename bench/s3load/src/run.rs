@@ -1,4 +1,5 @@
-//! A run: objects laid down, workers started, the server's CPU, memory and disk accounted from the end of the warm-up to the last answer.
+//! One run: preloads objects, starts the workers, and measures the server's CPU, memory and disk
+//! use from the end of the warm-up to the last response.
 
 use crate::args::Op;
 use crate::client::{Call, Client, Failure, Keep};
@@ -43,7 +44,7 @@ pub async fn run(args: crate::args::Args) -> Result<u64, String> {
     let now = Instant::now();
     let mut shared = Shared {
         payloads: Payloads::new(args.seed, args.size, args.text),
-        // put and multipart lay down objects from --first on; mixed adds to the preloaded ones.
+        // put and multipart write objects starting at --first; mixed appends to the preloaded ones.
         next_index: AtomicU64::new(if args.op == Op::Mixed {
             args.objects
         } else {

@@ -1,4 +1,4 @@
-//! One worker: does one operation after another on its own connection, and keeps account.
+//! One worker: runs operations sequentially on its own connection and records statistics.
 
 use crate::args::{Args, ListFrom, Op};
 use crate::client::{Answer, Call, Client, Failure, Keep, TwoPart, xml_text};
@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// What all workers of a run share.
+/// State shared by all workers of a run.
 pub struct Shared {
     pub args: Args,
     pub payloads: Payloads,
-    /// The next index no object has yet.
+    /// The next unused object index.
     pub next_index: AtomicU64,
     /// The next operation's number (for --count and for deletes).
     pub next_op: AtomicU64,
@@ -41,9 +41,9 @@ pub struct Worker {
     client: Client,
     id: usize,
     rng: u64,
-    /// Mixed: the objects that are this worker's to read and delete.
+    /// Mixed: the objects that this worker may read and delete.
     own: Vec<u64>,
-    /// List: where the walk stands.
+    /// List: the current position of the walk.
     token: Option<String>,
     stats: Stats,
 }
@@ -140,13 +140,14 @@ impl Worker {
         Ok(0)
     }
 
-    /// The key behind which a page is to begin.
+    /// The key after which the page starts.
     fn list_after(&mut self) -> Option<String> {
         let (objects, page) = (self.shared.args.objects, self.shared.args.page_size);
         match self.shared.args.list_from {
             ListFrom::Walk | ListFrom::First => None,
             ListFrom::Last => {
-                // The newest of them are the last of their folder: so many steps back in the last folder.
+                // The newest objects are last in their folders, so step back one page in the last
+                // folder.
                 let folders = self.shared.args.folders.max(1);
                 let newest = (objects.max(1) - 1) / folders * folders + folders - 1;
                 let newest = if newest < objects {
@@ -166,7 +167,7 @@ impl Worker {
         }
     }
 
-    /// One page; a walk that ends starts over.
+    /// Lists one page. The walk restarts at the end of the listing.
     async fn list(&mut self) -> Result<u64, Failure> {
         let after = self.list_after();
         let a = &self.shared.args;
@@ -211,19 +212,20 @@ impl Worker {
         Ok(answer.body_len)
     }
 
-    /// A connection that asks for nothing until the end; one that the server has closed by then is an error.
+    /// Holds a connection idle until the end of the run. It is an error if the server has closed it
+    /// by then.
     async fn idle(&mut self) -> Result<u64, Failure> {
         let opened = Instant::now();
         self.client.connect().await?;
         let end = self.shared.deadline.unwrap_or(opened);
         tokio::time::sleep_until(end.into()).await;
         if !self.client.is_open() {
-            return Err(Failure::Transport("the server closed it".into()));
+            return Err(Failure::Transport("the server closed the idle connection".into()));
         }
         Ok(0)
     }
 
-    /// A whole upload, its parts one after another.
+    /// A complete multipart upload, with its parts sent sequentially.
     async fn multipart(&mut self, index: u64) -> Result<u64, Failure> {
         let path = self.shared.path(index);
         let answer = self
@@ -344,7 +346,7 @@ impl Worker {
         })
     }
 
-    /// Until the deadline, the count or the objects end.
+    /// Runs until the deadline or the operation count is reached, or no objects are left.
     pub async fn run(mut self, workers: usize) -> Stats {
         let shared = self.shared.clone();
         let args = &shared.args;
@@ -385,7 +387,7 @@ impl Worker {
                 }
                 Err(f) => {
                     self.stats.fail(&f, micros(start.elapsed()));
-                    // A server that is down is not worth a busy loop.
+                    // Avoid a busy loop while the server is down.
                     if matches!(f, Failure::Transport(_)) {
                         tokio::time::sleep(Duration::from_millis(20)).await;
                     }

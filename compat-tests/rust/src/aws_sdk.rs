@@ -29,7 +29,7 @@ async fn put(s3: &Client, bucket: &str, key: &str, body: &[u8]) {
     put.send().await.unwrap();
 }
 
-/// As the environment says.
+/// A client configured from the environment.
 pub async fn client() -> Client {
     let config = aws_config::load_defaults(aws_config::BehaviorVersion::latest()).await;
     Client::new(&config)

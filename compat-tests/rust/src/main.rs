@@ -1,6 +1,7 @@
 //! Rust's S3 clients against minikv: `minikv-compat aws-sdk-rust|object_store|opendal`.
 //!
-//! One promise a line: its name is printed with the outcome and kept in `$RESULTS`, as `check.sh` does.
+//! Prints one line per check, with its name and outcome, and appends it to `$RESULTS`, as
+//! `check.sh` does.
 
 mod aws_sdk;
 mod object_store;
@@ -11,7 +12,7 @@ use std::panic::AssertUnwindSafe;
 
 use futures::FutureExt;
 
-/// What `run.sh` says.
+/// An environment variable set by `run.sh`.
 pub fn said(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| panic!("{name} is set by run.sh"))
 }
@@ -21,10 +22,10 @@ pub fn data(name: &str) -> Vec<u8> {
     std::fs::read(std::path::Path::new(&said("DATA")).join(name)).unwrap()
 }
 
-/// Files of all the sizes that are stored in another way each.
+/// One file for each size class that is stored differently.
 pub const FILES: [&str; 6] = ["empty", "five", "inline-64k", "over-64k", "5MiB", "100MiB"];
 
-/// What a URL gives, to a client that knows nothing else.
+/// Requests a URL without any credentials and returns the response body.
 pub fn curl(method: &str, url: &str, body: &[u8]) -> Vec<u8> {
     let mut command = std::process::Command::new("curl");
     command.args(["-sf", "-X", method, url]);
@@ -40,7 +41,7 @@ pub fn curl(method: &str, url: &str, body: &[u8]) -> Vec<u8> {
     output.stdout
 }
 
-/// Keeps one promise, or says that it was broken.
+/// Runs one check and records whether it passed.
 pub async fn promise(name: &str, keep: impl Future<Output = ()>) {
     let kept = AssertUnwindSafe(keep).catch_unwind().await;
     let reason = kept.err().map(|panic| {
@@ -62,7 +63,7 @@ pub async fn promise(name: &str, keep: impl Future<Output = ()>) {
     .unwrap();
 }
 
-/// For clients that make no buckets.
+/// For clients that cannot create buckets.
 async fn in_a_bucket(run: impl Future<Output = ()>) {
     let s3 = aws_sdk::client().await;
     let bucket = said("BUCKET");

@@ -1,9 +1,12 @@
-//! Fetching bytes that this node lacks from other members.
+//! Fetches data that this node lacks from other replicas.
 //!
 //! Always true:
-//! * the member that answers has read the bytes from its disk and verified them. The node that asked verifies them again;
-//! * a member answers from its own disk only. It asks no other, so questions never go in circles;
-//! * a member that has not answered lately is asked last. A dead one costs a reader one timeout, not one for every frame.
+//! * the responding replica has read the data from its disk and verified it, and the requesting
+//!   node verifies it again;
+//! * a replica responds from its own disk only and never forwards a request, so requests cannot
+//!   loop;
+//! * a replica that has recently failed to respond is tried last. A dead replica costs a reader one
+//!   timeout, not one per frame.
 
 use std::time::Duration;
 
@@ -29,22 +32,23 @@ fn others(group: &Group) -> Result<Vec<NodeId>, NotFetched> {
     if let Some(others) = group.others().filter(|_| group.is_older_than_answers()) {
         return Ok(others.nodes(group.id));
     }
-    // A member whose row cannot be read may have them.
+    // If the membership rows are unreadable, some replica may still have the data.
     let members = read::members(&*group.replica.view()).map_err(|_| NotFetched::NotAnswered)?;
     let nodes = members.into_iter().map(|member| NodeId(member.node));
     Ok(nodes.filter(|node| *node != group.replica.node).collect())
 }
 
-/// Why bytes did not come from another member.
+/// Why data could not be fetched from another replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NotFetched {
-    /// All others answered that they do not have them.
+    /// Every other replica reported that it does not have the data.
     NobodyHasThem,
-    /// A member that may have them did not answer.
+    /// A replica that may have the data did not respond.
     NotAnswered,
 }
 
-/// Asks one member after the other. `first` selects the one to begin with, so that questions spread over all members.
+/// Tries the replicas one after another. `first` selects where to start, which spreads requests
+/// over all replicas.
 fn from_any(
     group: &Group,
     first: u64,
@@ -75,7 +79,7 @@ fn from_any(
                     return Ok(bytes);
                 }
                 Some(_) => {
-                    tracing::error!(group = %group.id, from = node.0, "fetched bytes do not verify");
+                    tracing::error!(group = %group.id, from = node.0, "data fetched from a replica failed verification");
                 }
                 None => {}
             }
@@ -84,7 +88,7 @@ fn from_any(
     })
 }
 
-/// A frame from another member.
+/// Fetches a frame from another replica.
 pub(crate) async fn frame(
     group: &Group,
     chunk: &ChunkId,
@@ -97,7 +101,7 @@ pub(crate) async fn frame(
     from_any(group, first, what, Some(len)).await
 }
 
-/// An inline content from another member, checked end to end.
+/// Fetches inline data from another replica and verifies it end to end.
 pub(crate) async fn inline(
     group: &Group,
     payload: PayloadId,
@@ -124,7 +128,7 @@ pub(crate) async fn inline(
     }
 }
 
-/// A whole payload from another member. `len`: its length, if that is known.
+/// Fetches a whole payload from another replica. `len` is its length, if known.
 pub(crate) async fn payload(
     group: &Group,
     payload: PayloadId,
@@ -144,7 +148,7 @@ pub(crate) async fn payload(
     from_any(group, payload.index, what, len).await
 }
 
-/// A frame or a whole payload from another member, whatever its length.
+/// Fetches a frame or a whole payload of any length from another replica.
 pub(crate) async fn item(group: &Group, item: Item) -> Result<Bytes, NotFetched> {
     match item {
         Item::Payload(id) => payload(group, id, None).await,
@@ -156,7 +160,7 @@ pub(crate) async fn item(group: &Group, item: Item) -> Result<Bytes, NotFetched>
     }
 }
 
-/// Answers a member that asks for a frame.
+/// Serves another replica's request for a frame.
 pub(crate) async fn frame_for_peer(
     group: &Group,
     asked: peer::FetchFrame,
@@ -171,7 +175,7 @@ pub(crate) async fn frame_for_peer(
     answer(group, item, group.replica.store.read_item(item).await)
 }
 
-/// Answers a member that asks for a piece of a payload, or for all of it.
+/// Serves another replica's request for all or part of a payload.
 pub(crate) async fn payload_for_peer(
     group: &Group,
     asked: peer::FetchPayload,
@@ -190,7 +194,8 @@ pub(crate) async fn payload_for_peer(
     answer(group, item, read.await)
 }
 
-/// The bytes, or none if they are missing or damaged here. An error: that is not known now.
+/// Returns the data, or none if it is missing or corrupt on this node. An error means that its
+/// state is currently unknown.
 fn answer(
     group: &Group,
     item: Item,
@@ -202,7 +207,7 @@ fn answer(
             bytes: Some(bytes),
         }),
         Err(fault @ (ReadItemError::Absent(_) | ReadItemError::Other(KvError::Damaged(_)))) => {
-            tracing::debug!(?fault, "asked for bytes that are not here");
+            tracing::debug!(?fault, "a peer requested data that is missing or corrupt on this node");
             if matches!(fault, ReadItemError::Other(_)) {
                 group.replica.repair_queue.push_damaged_item(item);
             }
@@ -212,7 +217,7 @@ fn answer(
     }
 }
 
-/// What planted bugs do wrong: the bytes of an item, damaged or not.
+/// For planted bugs: reads an item without verifying it.
 #[cfg(feature = "planted")]
 async fn unverified(group: &Group, item: Item) -> Option<Bytes> {
     let store = &group.replica.store;

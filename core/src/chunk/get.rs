@@ -1,11 +1,12 @@
-//! Reading a content: frames in order, verified, a few ahead.
+//! Reads object data as a sequence of verified frames, with read-ahead.
 //!
 //! Always true:
-//! * a stream gives exactly the bytes that were asked for, or ends with an error. It never ends early as if it were complete;
-//! * bytes that are missing or damaged here come from another member, and this node's own copy is repaired afterwards. The
-//!   reader gets an error only if no member has them;
-//! * at most `READ_AHEAD` frames of a stream are in memory, besides the one that is being sent;
-//! * chunks that a stream still has to read are pinned, so that they are not released.
+//! * a stream yields exactly the requested bytes or ends with an error. It is never silently
+//!   truncated;
+//! * data that is missing or corrupt on this node is fetched from another replica, and the local
+//!   copy is repaired afterward. The reader gets an error only if no replica has the data;
+//! * a stream holds at most `READ_AHEAD` frames in memory, in addition to the one being sent;
+//! * chunks that a stream has yet to read are pinned, so they are not released.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,10 +24,10 @@ use crate::store::frames::{ChunkLayout, FramePart};
 use crate::types::KvError;
 use crate::types::content::ChunkRun;
 
-/// Frames that are read ahead of the one that is being sent.
+/// Number of frames read ahead of the one being sent.
 const READ_AHEAD: usize = 2;
 
-/// A contiguous part of a content, and which bytes of it are wanted.
+/// A contiguous part of an object's data, and the range to read from it.
 #[derive(Clone, Debug)]
 pub(crate) enum Extent {
     Inline {
@@ -89,7 +90,7 @@ fn steps(extents: Vec<Extent>) -> impl Iterator<Item = Result<Step, KvError>> + 
                     Box::new(pieces.map(move |piece| Ok(Step::Frame(run.clone(), piece))))
                 }
                 None => Box::new(std::iter::once(Err(KvError::Damaged(format!(
-                    "a run with chunks of {} bytes",
+                    "chunk run has an invalid chunk size of {} bytes",
                     run.chunk_size
                 ))))),
             },
@@ -118,7 +119,7 @@ async fn read(group: &Group, step: Step) -> Result<Bytes, ReadItemError> {
     }
 }
 
-/// A frame, from this disk or another member's.
+/// Reads a frame from the local disk or from another replica.
 async fn frame(group: &Group, run: &ChunkRun, piece: &FramePart) -> Result<Bytes, ReadItemError> {
     let store = &group.replica.store;
     let read = store.read_frame(run, piece.at, piece.frame_len).await;
@@ -132,7 +133,8 @@ async fn frame(group: &Group, run: &ChunkRun, piece: &FramePart) -> Result<Bytes
         stage: run.stage,
         ordinal: piece.at.chunk,
     };
-    // Noted first: the copy here is repaired even if no member answers now. A node without a member has none.
+    // Queue the repair first, so that it happens even if no replica responds now. A remote group
+    // has no local copy to repair.
     if !group.is_remote() {
         group.replica.repair_queue.push_damaged_run(run.clone());
     }
@@ -140,19 +142,19 @@ async fn frame(group: &Group, run: &ChunkRun, piece: &FramePart) -> Result<Bytes
     fetched.map_err(|why| not_here(group, fault, why))
 }
 
-/// The error for bytes that could not be read here nor fetched. They are not lost if a member that may have them did not
-/// answer.
+/// The error for data that could be neither read locally nor fetched. The data does not count as
+/// lost while a replica that may have it is not responding.
 fn not_here(group: &Group, fault: ReadItemError, why: NotFetched) -> ReadItemError {
     match why {
         NotFetched::NobodyHasThem => fault,
         NotFetched::NotAnswered => ReadItemError::Other(KvError::Unavailable(format!(
-            "{}: bytes that are not here, and a member that may have them does not answer",
+            "{}: the data is not available on this node, and a replica that may have it is not responding",
             group.id
         ))),
     }
 }
 
-/// An inline content, from this disk or another member's.
+/// Reads inline data from the local disk or from another replica.
 pub(crate) async fn inline(
     group: &Group,
     payload: PayloadId,
@@ -163,7 +165,8 @@ pub(crate) async fn inline(
     let store = &group.replica.store;
     let read = store.read_inline(payload, offset, len, checksum).await;
     match read {
-        // If it is absent, it was overwritten since its row was read. The other members drop it by the same entry.
+        // An absent payload was overwritten after its row was read. The same entry removes it from
+        // the other replicas.
         Err(fault @ ReadItemError::Other(_)) if group.peers.is_some() => {
             if matches!(fault, ReadItemError::Other(KvError::Damaged(_))) {
                 group
@@ -176,8 +179,8 @@ pub(crate) async fn inline(
                 .await
                 .map_err(|why| not_here(group, fault, why))
         }
-        // This node has no member of the group, has just removed it, or its member does not have the entry yet. Nothing is to be
-        // repaired then.
+        // This node has no replica of the group, has just removed it, or has not received the entry
+        // yet. There is nothing to repair.
         Err(fault @ ReadItemError::Absent(_))
             if group.is_older_than_answers() || group.replica.stage_watches.is_closed() =>
         {
@@ -190,15 +193,16 @@ pub(crate) async fn inline(
     }
 }
 
-/// Has a payload repaired that a row names and this disk lacks. Not if another node told of the row: the log may still bring the
-/// payload, and both would record its place.
+/// Queues the repair of a payload that a row references but this disk lacks. Skipped if the row
+/// came from another node: the log may still deliver the payload, and its location would be
+/// recorded twice.
 fn note_missing(group: &Group, item: Item) {
     if !group.is_older_than_answers() {
         group.replica.repair_queue.push_damaged_item(item);
     }
 }
 
-/// An inline content from another member, because it is not on this disk although a row names it.
+/// Fetches inline data that a row references but this disk lacks from another replica.
 pub(crate) async fn inline_from_peer(
     group: &Group,
     payload: PayloadId,
@@ -212,20 +216,20 @@ pub(crate) async fn inline_from_peer(
     fetched.map_err(|why| not_here(group, ReadItemError::Absent(item), why))
 }
 
-/// The error for a payload in the middle of a content that is not on this disk although a row names it.
+/// The error for a payload in the middle of an object that a row references but this disk lacks.
 pub(crate) async fn payload_on_peer(group: &Group, payload: PayloadId) -> ReadItemError {
     let item = Item::Payload(payload);
     note_missing(group, item);
     match fetch::payload(group, payload, None).await {
         Ok(_) => ReadItemError::Other(KvError::Unavailable(format!(
-            "{}: {item} is on another member only, and comes from there now",
+            "{}: {item} is missing on this node and is being fetched from another replica",
             group.id
         ))),
         Err(why) => not_here(group, ReadItemError::Absent(item), why),
     }
 }
 
-/// The bytes of these extents, in order.
+/// Streams the bytes of these extents sequentially.
 pub(crate) fn content(
     group: Arc<Group>,
     extents: Vec<Extent>,

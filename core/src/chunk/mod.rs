@@ -1,17 +1,19 @@
-//! Large contents: cut into chunks and frames, sent to the members of a group, read back and verified.
+//! Large object data: split into chunks and frames, sent to a group's replicas, read back and
+//! verified.
 //!
-//! Frames travel beside Raft. The group commits only what becomes of them (stage, claim, release), and every member keeps its
-//! frames in its blob stream.
+//! Frames bypass Raft. The group commits only their state changes (stage, claim, release), and each
+//! replica stores its frames in its blob stream.
 //!
 //! ```text
 //!   body ──> put ──> replicate ──> receive, on each member ──> blob stream
 //!                      └── window, tally: which member has which frame
 //!   range ─> get ──> this node's disk, or `fetch` from another member ──> verified bytes
 //! ```
-//! Belongs here: what moves the bytes of contents between a request, this node's disk and the other members.
+//! Belongs here: moving object data between a request, this node's disk and the other replicas.
 //!
-//! Elsewhere: frames and their places on this disk (`store`); what a stage or a claim does to the group's rows (`state`);
-//! copies that a member lacks (`repair::copies`); stages and chunks that nobody uses any more (`leader::sweep`).
+//! Elsewhere: frames and their locations on this disk (`store`); how a stage or a claim changes the
+//! group's rows (`state`); missing copies (`repair::copies`); unused stages and chunks
+//! (`leader::sweep`).
 
 pub(crate) mod fetch;
 pub(crate) mod get;

@@ -1,14 +1,17 @@
-//! Staging a body: it is cut into frames, which go to the members while the client still sends.
+//! Stages a request body: splits it into frames and sends them to the replicas while the client is
+//! still uploading.
 //!
 //! Always true:
-//! * at most `WINDOW` frames of a body are not on a majority yet, and all bodies together stay within the log's byte limit. A
-//!   slow disk slows the client, and does not fill the memory;
-//! * the more bodies arrive at once, the smaller are their frames: a thousand slow clients must not hold a thousand MiB;
-//! * nothing is visible yet: the frames belong to an open stage, and only a claim makes them an object or a part;
-//! * if the writer is dropped before the end, its stage is abandoned at once. If that fails, `leader::sweep` abandons it
-//!   after ten idle minutes.
+//! * at most `WINDOW` frames of a body are waiting for a majority, and all bodies together stay
+//!   within the log's byte limit. A slow disk slows the client down instead of filling memory;
+//! * frames shrink as the number of concurrent bodies grows, so a thousand slow clients do not hold
+//!   a thousand MiB;
+//! * nothing is visible yet: the frames belong to an open stage, and only a claim turns them into
+//!   an object or a part;
+//! * if the writer is dropped early, its stage is abandoned immediately. If that fails,
+//!   `leader::sweep` abandons it after ten idle minutes.
 //!
-//! Elsewhere: which member gets which frame (`replicate`), opening and claiming a stage (`kv`).
+//! Elsewhere: which replica gets which frame (`replicate`), opening and claiming a stage (`kv`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,16 +32,16 @@ use crate::store::{Store, log_failed};
 use crate::types::content::ChunkRun;
 use crate::types::{KvError, Staged};
 
-/// Frames of one body that are sent and not on a majority yet.
+/// Maximum number of frames per body that have been sent but are not yet on a majority.
 const WINDOW: usize = 3;
-/// Bytes of incomplete frames in memory, of all bodies together, about.
+/// Approximate memory budget for incomplete frames, across all bodies.
 const INCOMPLETE_FRAMES_BYTES: usize = 16 << 20;
-/// Frames do not get smaller than this.
+/// The minimum frame size.
 const MIN_FRAME: u32 = 64 << 10;
-/// Quota is reserved in steps of at least so many bytes, if the length of a body was not declared.
+/// The minimum step in which quota is reserved for a body of undeclared length.
 const MIN_RESERVATION_STEP: u64 = 4 << 20;
 
-/// The chunk size of a body that begins while so many others arrive.
+/// The chunk size for a body that starts while `others` bodies are being received.
 pub(crate) fn chunk_size(usual: u32, others: usize) -> u32 {
     let fair = u32::try_from(INCOMPLETE_FRAMES_BYTES / (others + 1)).unwrap_or(u32::MAX);
     if fair >= FRAME {
@@ -48,7 +51,7 @@ pub(crate) fn chunk_size(usual: u32, others: usize) -> u32 {
     usual.min(frame)
 }
 
-/// A body that is arriving. It counts until it is dropped.
+/// Counts a body as being received until it is dropped.
 struct Arriving(Arc<Store>);
 
 impl Arriving {
@@ -64,13 +67,13 @@ impl Drop for Arriving {
     }
 }
 
-/// An open stage that is to be written.
+/// An open stage that is ready to be written.
 pub(crate) struct Opened {
     pub group: Arc<Group>,
     pub vshard: VShard,
     pub stage: StageId,
     pub chunk_size: u32,
-    /// Bytes of quota that are reserved for it.
+    /// Bytes of quota reserved for the stage.
     pub reserved: u64,
 }
 
@@ -99,7 +102,7 @@ impl Stager {
         extend: Extend,
     ) -> Result<Stager, KvError> {
         let cut = ChunkLayout::of(opened.chunk_size)
-            .ok_or_else(|| KvError::Unavailable("this chunk size is not possible".to_owned()))?;
+            .ok_or_else(|| KvError::Unavailable("invalid chunk size".to_owned()))?;
         let Opened {
             group,
             vshard,
@@ -128,7 +131,7 @@ impl Stager {
         self.cutter.taken()
     }
 
-    /// Length of a whole frame. A body that comes in pieces of this length is not copied.
+    /// The length of a full frame. A body that arrives in pieces of this length is not copied.
     pub(crate) fn frame_len(&self) -> usize {
         self.cutter.frame_len()
     }
@@ -137,11 +140,11 @@ impl Stager {
         self.opened.group.memory.touch(self.opened.stage);
     }
 
-    /// Takes bytes of the body. Waits while the window is full.
+    /// Accepts the next bytes of the body. Waits while the window is full.
     pub(crate) async fn write(&mut self, mut bytes: Bytes) -> Result<(), KvError> {
         if self.opened.group.memory.is_abandoned(self.opened.stage) {
             return Err(KvError::Unavailable(
-                "no bytes came for too long; the upload was given up".to_owned(),
+                "the upload was abandoned because no data arrived for too long".to_owned(),
             ));
         }
         self.touch();
@@ -158,7 +161,8 @@ impl Stager {
         if len <= self.opened.reserved {
             return Ok(());
         }
-        // The steps grow with the body: it takes few entries, and reserves at most twice what it needs.
+        // The steps grow with the body, so it needs few entries and reserves at most twice its
+        // size.
         let step = self.opened.reserved.max(MIN_RESERVATION_STEP);
         let total = len.max(self.opened.reserved + step);
         (self.extend)(total).await?;
@@ -189,7 +193,7 @@ impl Stager {
         }
     }
 
-    /// The body is complete: waits until every frame is durable on a majority.
+    /// Ends the body and waits until every frame is durable on a majority.
     pub(crate) async fn flush(&mut self) -> Result<(), KvError> {
         if let Some((at, frame)) = self.cutter.rest() {
             self.send(at, frame).await?;
@@ -200,7 +204,7 @@ impl Stager {
         Ok(())
     }
 
-    /// As `flush`, and waits for a moment for the other members.
+    /// Like `flush`, but also waits briefly for the remaining replicas.
     pub(crate) async fn finish(mut self) -> Result<Staged, KvError> {
         self.flush().await?;
         self.touch();
@@ -229,7 +233,7 @@ impl Stager {
         })
     }
 
-    /// The body will not be complete.
+    /// Abandons a body that will not be completed.
     pub(crate) async fn abandon(mut self) {
         self.is_open = false;
         while !self.under_way.is_empty() {
@@ -260,7 +264,7 @@ impl Drop for Stager {
     }
 }
 
-/// Of a stage whose writer is gone.
+/// Cleans up a stage whose writer is gone.
 async fn end_and_abandon(group: &Group, vshard: VShard, stage: StageId) {
     if !group.memory.is_abandoned(stage) {
         abandon(group, vshard, stage).await;
@@ -268,7 +272,7 @@ async fn end_and_abandon(group: &Group, vshard: VShard, stage: StageId) {
     group.memory.end_writing(stage);
 }
 
-/// Abandons a stage by an entry. If that fails, `leader::sweep` does it later.
+/// Proposes an entry that abandons a stage. If that fails, `leader::sweep` does it later.
 pub(crate) async fn abandon(group: &Group, vshard: VShard, stage: StageId) {
     use minikv_proto::entry::{Abandon, StageAt};
     let body = Abandon {
@@ -282,7 +286,7 @@ pub(crate) async fn abandon(group: &Group, vshard: VShard, stage: StageId) {
         .await
     {
         Ok(_) => group.memory.forget(stage),
-        Err(error) => tracing::debug!(%error, "a stage is not abandoned yet"),
+        Err(error) => tracing::debug!(%error, "could not abandon a stage yet"),
     }
 }
 
@@ -290,7 +294,8 @@ pub(crate) async fn abandon(group: &Group, vshard: VShard, stage: StageId) {
 mod tests {
     use super::*;
 
-    /// Few uploads write frames of 1 MiB; of a thousand none holds more than its share.
+    /// A few concurrent uploads use 1 MiB frames. With a thousand, none holds more than its share
+    /// of memory.
     #[test]
     fn frames_shrink_with_the_number_of_uploads() {
         let usual = 4 << 20;
@@ -303,7 +308,7 @@ mod tests {
         let all: u64 = (0..200)
             .map(|others| u64::from(chunk_size(usual, others).min(FRAME)))
             .sum();
-        assert!(all <= 48 << 20, "{all} bytes are gathered for 200 uploads");
+        assert!(all <= 48 << 20, "{all} bytes are buffered for 200 uploads");
         for others in 0..2000 {
             assert!(ChunkLayout::of(chunk_size(usual, others)).is_some());
         }

@@ -1,13 +1,16 @@
-//! Storing a frame on this node, for a request here or on another node.
+//! Stores a frame on this node, for a local or remote request.
 //!
 //! Always true:
-//! * a frame is taken only for a stage that is open by this node's own rows. If the stage ends while the frame is written, its
-//!   place is not recorded. Otherwise a late frame, whose request gave up, would stay for ever;
-//! * "stored" is answered after the fsync, together with this member's *life*: the entry since which it has been a member, by
-//!   its own rows. During one life a node removes nothing that its group names. Without the life, a frame that this node
-//!   removed when it left the group would still count after it came back;
-//! * the life is read before the frame is looked for or written, and by a member that has caught up;
-//! * the same frame twice is stored once. Other bytes under the same name are refused.
+//! * a frame is accepted only for a stage that is open according to this node's own rows. If the
+//!   stage ends while the frame is being written, its location is not recorded. Otherwise a late
+//!   frame from an abandoned request would stay forever;
+//! * "stored" is returned after the fsync, together with this replica's *life*: the index of the
+//!   entry that made it a member, according to its own rows. Within one life, a node removes
+//!   nothing that its group references. Without the life, a frame that this node removed when it
+//!   left the group would still count after it rejoined;
+//! * the life is read before the frame is looked up or written, and only after the replica has
+//!   caught up;
+//! * a frame that arrives twice is stored once. Different bytes under the same name are rejected.
 
 use std::time::Duration;
 
@@ -23,11 +26,11 @@ use crate::store::WriteFrameError;
 use crate::types::KvError;
 use crate::types::content::{Malformed, vshard_of};
 
-/// For this node to apply the entry that opened the stage.
+/// How long to wait for this node to apply the entry that opened the stage.
 pub(crate) const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Stores a frame of an open stage, and returns this member's life (0: this node is no member). The frame is durable and its
-/// place recorded when this returns, and the permit is given back.
+/// Stores a frame of an open stage and returns this replica's life (0 if this node is not a
+/// member). On return, the frame is durable, its location is recorded and the permit is released.
 pub(crate) async fn store_frame(
     group: &Group,
     frame: Frame,
@@ -35,11 +38,12 @@ pub(crate) async fn store_frame(
 ) -> Result<u64, WriteFrameError> {
     let stage = frame.chunk.stage;
     let replica = &group.replica;
-    // Every member decides about its own disk. A full one holds nobody up while the others are a majority.
+    // Each replica checks its own disk. A full disk does not block writes as long as the others
+    // form a majority.
     if !replica.store.log.room().admits(WriteKind::Ordinary) {
         return Err(KvError::NoRoom("the disk is nearly full".to_owned()).into());
     }
-    // The rows of a member that has not caught up may show an earlier life.
+    // The rows of a replica that has not caught up may show an earlier life.
     let needed = stage.index.max(group.floor());
     group.wait_until_applied(needed, APPLY_TIMEOUT).await?;
     let watched = replica.stage_watches.watch(stage);
@@ -60,7 +64,7 @@ pub(crate) async fn store_frame(
     kept.map(|()| life)
 }
 
-/// Answers another node that sends a frame.
+/// Handles a frame sent by another node.
 pub(crate) async fn store_frame_for_peer(
     group: &Group,
     asked: peer::StoreFrame,
@@ -71,12 +75,12 @@ pub(crate) async fn store_frame_for_peer(
         Ok(_) => Outcome::Stored,
         Err(WriteFrameError::Closed) => Outcome::Closed,
         Err(WriteFrameError::OtherBytes(what)) => {
-            tracing::error!(%what, "a frame came with other bytes");
+            tracing::error!(%what, "received a frame whose content differs from the stored frame of the same name");
             Outcome::OtherBytes
         }
         Err(WriteFrameError::Failed(KvError::NoRoom(_))) => Outcome::NoRoom,
         Err(WriteFrameError::Failed(error)) => {
-            tracing::debug!(group = %group.id, %error, "a frame was not kept");
+            tracing::debug!(group = %group.id, %error, "could not store a frame");
             Outcome::Unknown
         }
     };
@@ -106,7 +110,7 @@ fn malformed(what: Malformed) -> WriteFrameError {
     KvError::Unavailable(what.to_string()).into()
 }
 
-/// A chunk, and the number of a frame in it.
+/// Decodes a frame name into its chunk and frame number.
 pub(super) fn named(name: Option<&peer::FrameName>) -> Result<(ChunkId, u32), Malformed> {
     let name = name.ok_or(Malformed("no frame"))?;
     let chunk = ChunkId {
@@ -126,7 +130,7 @@ pub(super) fn name_of(chunk: &ChunkId, frame: u32) -> peer::FrameName {
     }
 }
 
-/// What planted bugs do wrong: a frame is written after it was acknowledged.
+/// For planted bugs: writes a frame after it has been acknowledged.
 #[cfg(feature = "planted")]
 fn write_later(
     store: std::sync::Arc<crate::store::Store>,

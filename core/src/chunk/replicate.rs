@@ -1,19 +1,22 @@
-//! Sending the frames of a body to every member of its group.
+//! Sends the frames of a body to every replica of its group.
 //!
 //! ```text
 //!   frame ──┬── this node ─────────────────> stored ┐
 //!           ├── member 2 ── StoreFrame ────> stored ├── a majority has it: the next frame may follow
-//!           └── member 3 ── StoreFrame ────> ...    ┘   slower copies go on meanwhile, at most `LANE_FRAMES` for each member
+//!           └── member 3 ── StoreFrame ────> ...    ┘   slower copies continue, at most `LANE_FRAMES` for each member
 //! ```
 //! Always true:
-//! * a frame counts for a member only after that member answered "stored", which it does after its fsync. If a claim counted a
-//!   copy that was only sent, the next crash could lose the chunk;
-//! * at most `LANE_FRAMES` frames of a body are in memory for each member, and all copies of a frame share one buffer;
-//! * every copy ends in time. A member that does not answer, or lags, delays one body for `LANE_TIMEOUT`. After that bodies wait
-//!   for it a tenth of the time that they take anyway, and it fetches later what it lacks. `group::laggards` tells when it must
-//!   be waited for;
-//! * the result lists which member holds which chunk, and in which of its lives it said so (`receive`). The group's rows decide
-//!   whether that is enough, by the members and lives at the time of the claim.
+//! * a frame counts for a replica only after the replica has responded "stored", which it does
+//!   after its fsync. If a claim counted a copy that had only been sent, the next crash could lose
+//!   the chunk;
+//! * at most `LANE_FRAMES` frames of a body are in memory per replica, and all copies of a frame
+//!   share one buffer;
+//! * every copy has a timeout. An unresponsive or lagging replica delays one body by
+//!   `LANE_TIMEOUT`. Later bodies wait for it for at most a tenth of their own duration, and it
+//!   fetches its missing copies later. `group::laggards` decides when it must be waited for;
+//! * the result lists which replica holds which chunk, and in which life it confirmed that
+//!   (`receive`). The group's rows decide whether that is enough, based on the members and lives at
+//!   the time of the claim.
 //!
 //! Elsewhere: the bounded window (`window`), the list of copies (`tally`).
 
@@ -47,26 +50,26 @@ use crate::store::frames::{ChunkLayout, FrameIndex};
 use crate::types::KvError;
 use crate::types::content::{ChunkRun, Copies};
 
-/// Frames of one body that are under way to one member.
+/// Maximum number of frames of one body in flight to one replica.
 const LANE_FRAMES: usize = 3;
-/// For one answer of a member.
+/// Timeout for one response from a replica.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// For a copy, with all attempts.
+/// Timeout for one copy, including all retries.
 const COPY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two attempts.
+/// Delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// For a member whose lane is full. After that frames skip it.
+/// How long to wait for a replica whose window is full. After that, frames skip it.
 const LANE_TIMEOUT: Duration = Duration::from_millis(250);
-/// At the end of a body, for members that are slower than the majority.
+/// How long to wait at the end of a body for replicas that are slower than the majority.
 const SLOWEST_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The members of a group, by this node's copy of its rows.
+/// The members of a group, according to this node's copy of its rows.
 async fn membership(group: &Group) -> Result<ChunkMembers, KvError> {
     let members = group.query_stale(read::members).await?;
     Ok(ChunkMembers::of(&members))
 }
 
-/// See the head of this file.
+/// Replicates the frames of one body. See the module documentation.
 pub(super) struct Replicator {
     group: Arc<Group>,
     vshard: VShard,
@@ -74,22 +77,23 @@ pub(super) struct Replicator {
     membership: ChunkMembers,
     window: Arc<Window>,
     began: Instant,
-    /// Nanoseconds that this body has waited for places.
+    /// Nanoseconds that this body has waited for window slots.
     waited: AtomicU64,
 }
 
 impl Replicator {
-    /// For a stage that is open.
+    /// The stage must be open.
     pub(super) async fn new(
         group: Arc<Group>,
         vshard: VShard,
         stage: StageId,
     ) -> Result<Replicator, KvError> {
         if !group.is_older_than_answers() {
-            // The rows then show the members of the time when the stage was opened, or later ones.
+            // The rows then show the membership as of the opening of the stage, or later.
             let applied = group.wait_until_applied(stage.index, receive::APPLY_TIMEOUT);
             match (applied.await, group.others()) {
-                // Its member does not keep up, or has left: the rows are read elsewhere.
+                // The local replica is lagging or has left the group, so read the rows from another
+                // node.
                 (Err(_), Some(others)) => others.note_seen(stage.index),
                 (applied, _) => applied?,
             }
@@ -110,7 +114,8 @@ impl Replicator {
         })
     }
 
-    /// Sends a frame to the members. Waits for room in their lanes; the returned future waits until a majority has the frame.
+    /// Sends a frame to the replicas, after waiting for free slots in their windows. The returned
+    /// future resolves when a majority has the frame.
     pub(super) async fn send(
         &self,
         at: FrameIndex,
@@ -159,13 +164,14 @@ impl Replicator {
         Box::pin(enough(here, membership, copies))
     }
 
-    /// How long this body may wait for a member that was late a moment ago.
+    /// How long this body may wait for a replica that was recently late.
     fn little(&self) -> Duration {
         let waited = Duration::from_nanos(self.waited.load(Ordering::Relaxed));
         (self.began.elapsed() / 10).saturating_sub(waited)
     }
 
-    /// Sends one copy of a frame. In a task of its own: it ends and is counted even if the client goes away.
+    /// Sends one copy of a frame in a separate task, so that it finishes and is counted even if the
+    /// client disconnects.
     fn copy(
         &self,
         place: Place,
@@ -183,7 +189,8 @@ impl Replicator {
         })
     }
 
-    /// All frames are on a majority: waits a moment for the slowest members, then returns which member holds which chunks.
+    /// Called when all frames are on a majority. Waits briefly for the slowest replicas, then
+    /// returns which replica holds which chunks.
     pub(super) async fn finish(self, run: &ChunkRun) -> Result<Vec<Copies>, KvError> {
         let laggards = &self.group.pressure.laggards;
         let timeout_of = |node| match self.group.patience(node) {
@@ -192,7 +199,7 @@ impl Replicator {
             Patience::UntilStored => COPY_TIMEOUT,
         };
         let timeout = self.window.unanswered().map(timeout_of).max();
-        // A slower member gets what it lacks later, by the list of missing copies.
+        // A slower replica catches up later from the list of missing copies.
         let answered = self.window.all_answered();
         let answered = clock::timeout(timeout.unwrap_or_default(), answered).await;
         if answered.is_err() {
@@ -208,7 +215,7 @@ impl Replicator {
     }
 }
 
-/// Waits until a majority has a frame, or all members have answered.
+/// Waits until a majority has a frame or all replicas have responded.
 async fn enough(
     here: NodeId,
     membership: ChunkMembers,
@@ -224,7 +231,7 @@ async fn enough(
             Err(WriteFrameError::OtherBytes(what)) => {
                 why.get_or_insert(KvError::Damaged(format!("{what} was written twice")));
             }
-            // This node's own error tells most.
+            // The local error is the most informative.
             Err(WriteFrameError::Failed(error)) if node == here => why = Some(error),
             Err(WriteFrameError::Failed(error)) => _ = why.get_or_insert(error),
         }
@@ -232,14 +239,14 @@ async fn enough(
             return Ok(());
         }
     }
-    Err(why.unwrap_or_else(|| KvError::Unavailable("no majority took a frame in time".to_owned())))
+    Err(why.unwrap_or_else(|| KvError::Unavailable("timed out before a majority of replicas stored a frame".to_owned())))
 }
 
 fn given_up() -> KvError {
-    KvError::Unavailable("no bytes came for too long; the upload was given up".to_owned())
+    KvError::Unavailable("the upload was abandoned because no data arrived for too long".to_owned())
 }
 
-/// Has another member store a frame, and returns that member's life. Repeats the question until `COPY_TIMEOUT`.
+/// Stores a frame on another replica and returns that replica's life. Retries until `COPY_TIMEOUT`.
 async fn store_on(group: &Group, node: NodeId, frame: &Frame) -> Result<u64, WriteFrameError> {
     let unreachable = |why: String| WriteFrameError::Failed(KvError::Unavailable(why));
     let Some(peers) = &group.peers else {
@@ -251,7 +258,7 @@ async fn store_on(group: &Group, node: NodeId, frame: &Frame) -> Result<u64, Wri
         bytes: frame.bytes.clone(),
     });
     let deadline = clock::now() + COPY_TIMEOUT;
-    // A slow disk that is asked again writes the frame again.
+    // A retry would make a slow disk write the frame twice.
     let timeout = match group.patience(node) {
         Patience::Usual => ANSWER_TIMEOUT,
         Patience::Little | Patience::UntilStored => COPY_TIMEOUT,
@@ -280,7 +287,7 @@ async fn store_on(group: &Group, node: NodeId, frame: &Frame) -> Result<u64, Wri
             }
             Outcome::Unknown if clock::now() >= deadline => {
                 return Err(unreachable(format!(
-                    "node {} does not take a frame",
+                    "node {} did not store a frame in time",
                     node.0
                 )));
             }
@@ -289,8 +296,8 @@ async fn store_on(group: &Group, node: NodeId, frame: &Frame) -> Result<u64, Wri
     }
 }
 
-/// Sends more copies until every chunk of a run lies on enough members, as the members are now, and the list is short enough
-/// for a claim. Usually there is nothing to do.
+/// Sends additional copies until every chunk of a run is stored on enough of the current members
+/// and the list is short enough for a claim. Usually there is nothing to do.
 pub(crate) async fn complete(
     group: &Arc<Group>,
     run: &ChunkRun,
@@ -320,13 +327,14 @@ pub(crate) async fn complete(
     match is_enough(&list) {
         true => Ok(list),
         false => Err(KvError::Unavailable(format!(
-            "{}: too few members took the content",
+            "{}: too few replicas stored the data",
             group.id
         ))),
     }
 }
 
-/// Sends some chunks of a run to one member. Returns its life if it stored all of them in one life.
+/// Sends some chunks of a run to one replica. Returns its life if it stored all of them in the same
+/// life.
 async fn send_chunks(
     group: &Arc<Group>,
     run: &ChunkRun,
@@ -361,7 +369,7 @@ async fn send_chunks(
         match stored {
             Ok(life) if *in_life.get_or_insert(life) == life => {}
             other => {
-                tracing::debug!(group = %group.id, node = to.0, ?other, "a copy could not be added");
+                tracing::debug!(group = %group.id, node = to.0, ?other, "could not store an additional copy");
                 return None;
             }
         }
@@ -375,10 +383,10 @@ async fn store_here(group: &Group, frame: Frame) -> Result<u64, WriteFrameError>
     receive::store_frame(group, frame, permit.map_err(store::log_failed)?).await
 }
 
-/// What planted bugs do wrong.
+/// For planted bugs.
 #[cfg(feature = "planted")]
 impl Replicator {
-    /// Says that all members hold everything.
+    /// Reports that every replica holds every chunk.
     fn all_copies(&self, run: &ChunkRun) -> Vec<Copies> {
         vec![Copies {
             first: 0,

@@ -1,4 +1,5 @@
-//! Which member holds which chunks of a body, while it is sent. Plain code, without clock or network.
+//! Tracks which replica holds which chunks of a body while it is being sent. Uses neither clock nor
+//! network.
 //!
 //! ```text
 //!   chunk       0      1      2      3
@@ -7,19 +8,19 @@
 //!   node 3     all    all    all    all
 //! ```
 //! Always true:
-//! * a node is listed for a chunk only if it answered "stored" for every frame of it, all in one life. It is listed with that
-//!   life;
-//! * memory grows with the number of lines in the list, not with the length of the body.
+//! * a node is listed for a chunk only if it responded "stored" for every frame of the chunk, all
+//!   in the same life. It is listed with that life;
+//! * memory grows with the number of entries in the list, not with the length of the body.
 
 use std::collections::BTreeMap;
 
 use crate::store::frames::FrameIndex;
 use crate::types::content::{Copies, Holders};
 
-/// See the head of this file.
+/// The holders of each chunk of one body. See the module documentation.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
-    /// Chunks without outstanding answers, from 0 on without gaps.
+    /// Chunks without outstanding responses, contiguous from 0.
     settled: Vec<Copies>,
     /// The other chunks, by ordinal.
     open: BTreeMap<u32, Open>,
@@ -30,9 +31,9 @@ struct Open {
     frames: u32,
     /// All its frames were sent.
     is_whole: bool,
-    /// Answers that have not come yet.
+    /// Number of outstanding responses.
     outstanding: usize,
-    /// By node and life: how many frames it stored.
+    /// Number of frames stored, by node and life.
     held: BTreeMap<(u64, u64), u32>,
 }
 
@@ -44,7 +45,7 @@ impl Open {
 }
 
 impl Tally {
-    /// The next frame of the body was sent to so many nodes.
+    /// Records that the next frame of the body was sent to `nodes` nodes.
     pub(crate) fn sent(&mut self, at: FrameIndex, nodes: usize) {
         for (_, before) in self.open.range_mut(..at.chunk) {
             before.is_whole = true;
@@ -55,7 +56,7 @@ impl Tally {
         self.settle();
     }
 
-    /// One of them has stored it, in this life; or has failed to (`None`).
+    /// Records that a node stored the frame in the given life, or failed to (`None`).
     pub(crate) fn answered(&mut self, at: FrameIndex, node: u64, stored: Option<u64>) {
         if let Some(chunk) = self.open.get_mut(&at.chunk) {
             chunk.outstanding -= 1;
@@ -66,12 +67,12 @@ impl Tally {
         self.settle();
     }
 
-    /// Whether answers are outstanding.
+    /// Whether any responses are outstanding.
     pub(crate) fn is_waiting(&self) -> bool {
         self.open.values().any(|chunk| chunk.outstanding > 0)
     }
 
-    /// How many answers are outstanding.
+    /// The number of outstanding responses.
     #[cfg(all(test, feature = "interleave"))]
     pub(crate) fn outstanding(&self) -> usize {
         self.open.values().map(|chunk| chunk.outstanding).sum()
@@ -87,7 +88,7 @@ impl Tally {
         }
     }
 
-    /// The chunks and their holders, by the answers so far.
+    /// The chunks and their holders, according to the responses so far.
     pub(crate) fn list(&self) -> Vec<Copies> {
         let mut list = self.settled.clone();
         for (chunk, open) in &self.open {
@@ -109,7 +110,7 @@ fn append(list: &mut Vec<Copies>, chunk: u32, holders: Holders) {
     }
 }
 
-/// Neighbouring lines with the same holders become one.
+/// Merges adjacent entries that have the same holders.
 pub(crate) fn join(list: Vec<Copies>) -> Vec<Copies> {
     let mut joined: Vec<Copies> = Vec::with_capacity(list.len());
     for copies in list {
@@ -140,16 +141,18 @@ mod tests {
         }
     }
 
-    /// A member that lacks one frame of a chunk does not hold the chunk, whenever its answers come.
+    /// A replica that lacks one frame of a chunk does not hold the chunk, regardless of the order
+    /// of its responses.
     #[test]
-    fn a_chunk_is_held_by_those_who_hold_all_of_it() {
+    fn node_holds_a_chunk_only_if_it_has_every_frame() {
         let mut tally = Tally::default();
         for chunk in 0..3 {
             for frame in 0..2 {
                 tally.sent(at(chunk, frame), 3);
             }
         }
-        // Node 1 answers backwards, node 2 loses a frame, node 3 answers nothing of the last chunk.
+        // Node 1 responds in reverse order, node 2 loses a frame, and node 3 does not respond for
+        // the last chunk.
         for chunk in (0..3).rev() {
             for frame in 0..2 {
                 tally.answered(at(chunk, frame), 1, STORED);
@@ -173,10 +176,10 @@ mod tests {
         assert_eq!(tally.list()[2], copies(2, 1, &[1, 2, 3]));
     }
 
-    /// A member that left and came back in the middle of a chunk has removed the earlier frames. For later chunks it is
-    /// listed with its new life.
+    /// A replica that left and rejoined in the middle of a chunk has removed the earlier frames.
+    /// For later chunks it is listed with its new life.
     #[test]
-    fn frames_of_two_lives_are_no_chunk() {
+    fn frames_from_different_lives_do_not_form_a_chunk() {
         let mut tally = Tally::default();
         for (chunk, lives) in [(0, [7, 7]), (1, [7, 9]), (2, [9, 9])] {
             for (frame, life) in (0..).zip(lives) {
@@ -193,9 +196,9 @@ mod tests {
         );
     }
 
-    /// A body of any length on the same members is one line.
+    /// A body of any length on the same replicas is one entry.
     #[test]
-    fn a_long_body_takes_no_more_room_than_a_short_one() {
+    fn memory_does_not_grow_with_body_length() {
         let mut tally = Tally::default();
         for chunk in 0..10_000 {
             tally.sent(at(chunk, 0), 2);
@@ -206,9 +209,9 @@ mod tests {
         assert_eq!(tally.list(), [copies(0, 10_000, &[1, 3])]);
     }
 
-    /// A list to which copies were added becomes short again.
+    /// A list shrinks again after copies are added to it.
     #[test]
-    fn equal_neighbours_are_joined() {
+    fn adjacent_entries_with_equal_holders_are_joined() {
         let list = vec![
             copies(0, 2, &[1, 2]),
             copies(2, 1, &[1, 2]),

@@ -1,15 +1,16 @@
-//! The frames of one body that are under way to the members of its group: a bounded number for each member.
+//! Bounds the number of frames of one body that are in flight to each replica.
 //!
 //! ```text
-//!   member 1   [ 7 ][ 8 ][   ]     a lane of places, one for each frame that is under way
-//!   member 2   [ 5 ][ 6 ][ 7 ]     full: the body waits a moment, if at all, then frames skip this member
+//!   member 1   [ 7 ][ 8 ][   ]     one slot for each frame in flight
+//!   member 2   [ 5 ][ 6 ][ 7 ]     full: the body waits briefly, if at all, then frames skip this member
 //! ```
 //! Always true:
-//! * no member has more frames under way than its lane has places;
-//! * an answer is counted before its place becomes free, and then wakes the task that waits for all answers;
-//! * frames skip a member only while the others are a majority.
+//! * no replica has more frames in flight than it has slots;
+//! * a response is counted before its slot is freed, and then wakes the task that waits for all
+//!   responses;
+//! * frames skip a replica only while the others form a majority.
 //!
-//! Elsewhere: sending the copies (`replicate`), the list that the answers make (`tally`).
+//! Elsewhere: sending the copies (`replicate`), the list built from the responses (`tally`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,24 +25,24 @@ use crate::ids::NodeId;
 use crate::store::frames::FrameIndex;
 use crate::types::content::Copies;
 
-/// Frames under way to one member.
+/// The slots for frames in flight to one replica.
 struct Lane {
     node: NodeId,
     room: Arc<Semaphore>,
-    /// Its last copy failed, or its lane was full for too long: frames do not wait for it.
+    /// Its last copy failed or its slots were full for too long, so frames do not wait for it.
     is_behind: AtomicBool,
 }
 
-/// See the head of this file.
+/// The send window of one body. See the module documentation.
 pub(super) struct Window {
     lanes: Vec<Lane>,
-    /// Of each lane.
+    /// Slots per replica.
     places: usize,
     tally: Mutex<Tally>,
     answered: Notify,
 }
 
-/// The place of a frame in the lane of one member, until the member has answered.
+/// The slot that a frame occupies in one replica's window until the replica responds.
 pub(super) struct Place {
     window: Arc<Window>,
     lane: usize,
@@ -50,7 +51,7 @@ pub(super) struct Place {
 }
 
 impl Window {
-    /// A lane with so many places for each of these members.
+    /// A window with `places` slots for each of these replicas.
     pub(super) fn new(members: impl IntoIterator<Item = u64>, places: usize) -> Arc<Window> {
         let lane = |node| Lane {
             node: NodeId(node),
@@ -65,9 +66,10 @@ impl Window {
         })
     }
 
-    /// Places for the next frame of the body, in the lanes of all members. Full lanes are skipped if the other members are
-    /// `enough`. `patience`: how long to wait for a member whose lane is full, `None` for not at all. It is told whether the
-    /// member's last copy failed, or whether this body has waited for it in vain.
+    /// Acquires a slot on every replica for the next frame. Replicas without a free slot are
+    /// skipped if the others are `enough`. `patience` returns how long to wait for such a replica,
+    /// or `None` not to wait. Its flag is set if the replica's last copy failed or this body has
+    /// already timed out waiting for it.
     pub(super) async fn places<P: Future<Output = ()>>(
         self: &Arc<Self>,
         at: FrameIndex,
@@ -102,7 +104,7 @@ impl Window {
             if enough(&nodes.collect()) {
                 break;
             }
-            // Every copy ends in time, so there will be room.
+            // Every copy has a timeout, so a slot will become free.
             if let Ok(room) = self.lanes[number].room.clone().acquire_owned().await {
                 taken.push((number, room));
             }
@@ -117,10 +119,10 @@ impl Window {
         taken.into_iter().map(place).collect()
     }
 
-    /// Waits until no answer is outstanding.
+    /// Waits until no response is outstanding.
     pub(super) async fn all_answered(&self) {
         loop {
-            // Before the look: an answer in between is not missed.
+            // Register before checking, so that a response in between is not missed.
             let answered = self.answered.notified();
             if !self.tally.lock().is_waiting() {
                 return;
@@ -129,26 +131,26 @@ impl Window {
         }
     }
 
-    /// Members of which an answer is outstanding.
+    /// The replicas with an outstanding response.
     pub(super) fn unanswered(&self) -> impl Iterator<Item = NodeId> {
         let lanes = self.lanes.iter();
         let waits = lanes.filter(|lane| lane.room.available_permits() < self.places);
         waits.map(|lane| lane.node)
     }
 
-    /// The chunks and their holders, by the answers so far.
+    /// The chunks and their holders, according to the responses so far.
     pub(super) fn list(&self) -> Vec<Copies> {
         self.tally.lock().list()
     }
 }
 
 impl Place {
-    /// The member.
+    /// The replica that this slot belongs to.
     pub(super) fn node(&self) -> NodeId {
         self.window.lanes[self.lane].node
     }
 
-    /// The member has stored the frame, in this life; or has failed to (`None`).
+    /// Records that the replica stored the frame in the given life, or failed to (`None`).
     pub(super) fn answered(self, stored: Option<u64>) {
         let lane = &self.window.lanes[self.lane];
         self.window
@@ -163,7 +165,8 @@ impl Place {
 
 #[cfg(all(test, feature = "interleave"))]
 mod interleaved {
-    //! A body and its copies in many orders of their threads, with shuttle, as in `log::interleaved`.
+    //! Tests a body and its copies under many thread interleavings with shuttle, as in
+    //! `log::interleaved`.
 
     #![allow(clippy::unwrap_used)]
 
@@ -172,13 +175,13 @@ mod interleaved {
 
     use super::*;
 
-    /// Random schedules, and as many that switch threads at few places.
+    /// Number of random schedules, and of schedules with few context switches.
     const SCHEDULES: usize = 3_000;
-    /// Places of a member.
+    /// Slots per replica.
     const PLACES: usize = 2;
-    /// Frames of the body, each a chunk of its own.
+    /// Number of frames in the body, one per chunk.
     const FRAMES: u32 = 4;
-    /// The life in which the members answer.
+    /// The life that the replicas report.
     const LIFE: u64 = 7;
 
     fn in_every_order(body: fn()) {
@@ -190,7 +193,8 @@ mod interleaved {
         FrameIndex { chunk, frame: 0 }
     }
 
-    /// Sends a body; each copy is a thread. `is_stored`: whether a member stores a chunk.
+    /// Sends a body, with one thread per copy. `is_stored` decides whether a replica stores a
+    /// chunk.
     fn send(
         window: &Arc<Window>,
         timeout: fn() -> futures::future::Either<
@@ -205,11 +209,11 @@ mod interleaved {
             let enough = |nodes: &BTreeSet<u64>| nodes.len() >= 2;
             let patience = |_, is_behind: bool| (!is_behind).then(timeout);
             let places = block_on(window.places(at(chunk), enough, patience));
-            assert!(places.len() >= 2, "a frame went to too few");
+            assert!(places.len() >= 2, "a frame was sent to too few replicas");
             let under_way = window.tally.lock().outstanding();
             assert!(
                 under_way <= PLACES * window.lanes.len(),
-                "{under_way} frames are under way"
+                "{under_way} frames are in flight"
             );
             for place in places {
                 sent.push((chunk, place.node().0));
@@ -219,7 +223,7 @@ mod interleaved {
                 }));
             }
         }
-        // The last answer wakes this task. Otherwise shuttle reports a deadlock.
+        // The last response must wake this task, or shuttle reports a deadlock.
         block_on(window.all_answered());
         copies.into_iter().for_each(|copy| copy.join().unwrap());
         sent
@@ -234,12 +238,13 @@ mod interleaved {
         chunks.collect()
     }
 
-    /// The window is never exceeded, its end is noticed, and a claim names exactly the members that answered "stored".
+    /// The window is never exceeded, its completion is detected, and a claim lists exactly the
+    /// replicas that responded "stored".
     #[test]
-    fn a_claim_names_exactly_those_that_said_stored() {
+    fn claim_lists_exactly_the_replicas_that_stored() {
         in_every_order(|| {
             let window = Window::new([1, 2, 3], PLACES);
-            // Member 2 fails one frame. No member is so slow that frames skip it.
+            // Replica 2 fails one frame. No replica is slow enough to be skipped.
             let is_stored = |node, chunk| (node, chunk) != (2, 1);
             let patient = || Either::Left(futures::future::pending());
             let sent = send(&window, patient, is_stored);
@@ -250,9 +255,10 @@ mod interleaved {
         });
     }
 
-    /// A body that does not wait for slow members skips them, and does not name them for frames that it did not send.
+    /// A body that does not wait for slow replicas skips them and does not list them for the frames
+    /// they were not sent.
     #[test]
-    fn a_skipped_member_is_not_named() {
+    fn skipped_replica_is_not_listed() {
         in_every_order(|| {
             let window = Window::new([1, 2, 3], PLACES);
             let impatient = || Either::Right(futures::future::ready(()));

@@ -1,6 +1,7 @@
-//! What the groups say about an account that is or was limited: their shares, and what they use.
+//! Collects each group's quota share and usage for an account that has or had a limit.
 //!
-//! Always true: each group is asked at a moment of its own, so the answers do not belong together. `deals` knows what follows from them.
+//! Always true: each group is queried at a different time, so the results are not a consistent
+//! snapshot. `deals` decides what can be concluded from them.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::state::cluster_version::DEALS;
 use crate::state::read;
 use crate::types::{AccountId, KvError, Limit, Room, Usage};
 
-/// What a group says about an account.
+/// One group's quota share and usage for an account.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Standing {
     pub account: row::Account,
@@ -31,7 +32,7 @@ impl Standing {
     }
 }
 
-/// An account in all groups, each at a moment of its own.
+/// An account's state in all groups, each read at a different time.
 pub(super) struct Look {
     pub deal: row::Deal,
     pub groups: Vec<(Arc<Group>, Standing)>,
@@ -42,33 +43,35 @@ impl Look {
         Limit::of_row(&self.deal)
     }
 
-    /// Some entry of a deal is committed, so the cluster has the version that deals need.
+    /// An entry of some allocation is committed, so the cluster has the version that allocations
+    /// require.
     fn was_ever_limited(&self) -> bool {
         let mut groups = self.groups.iter();
         self.deal.epoch > 0 || groups.any(|(_, of)| of.account.epoch > 0)
     }
 
-    /// A group takes part in a deal that group 0 has not decided.
+    /// A group is taking part in an allocation that group 0 has not decided yet.
     pub(super) fn is_under_way(&self) -> bool {
         let mut groups = self.groups.iter();
         groups.any(|(_, of)| of.account.epoch > self.deal.epoch)
     }
 
-    /// The epoch of the next deal: one that others may have begun, and none in which a group has its share.
+    /// The epoch of the next allocation. Other nodes may already have started it, but no group has
+    /// received its share in it.
     pub(super) fn next_epoch(&self) -> u64 {
         let of_groups = self.groups.iter().map(|(_, of)| &of.account);
         let of_groups = of_groups.map(|account| account.epoch + u64::from(account.open));
         of_groups.fold(self.deal.epoch + 1, u64::max)
     }
 
-    /// What a group may still take.
+    /// The remaining share of a group.
     fn left(&self, group: &Group, account: &row::Account) -> Room {
         let of = |limited: bool, left: i64| match limited {
             true => left.max(0) as u64,
             false => u64::MAX,
         };
         match missing_share(&self.deal, group, account) {
-            // Without what the group has taken since it closed.
+            // Excludes what the group has used since it closed.
             Some(share) => Room {
                 bytes: of(
                     self.deal.bytes.is_some(),
@@ -92,13 +95,13 @@ impl Look {
         used.fold(Room::default(), plus)
     }
 
-    /// Since the last deal room was only taken.
+    /// Usage has only grown since the last allocation.
     pub(super) fn nothing_was_freed(&self) -> bool {
         let unchanged = |account: &row::Account| account.epoch == self.deal.epoch && !account.freed;
         self.groups.iter().all(|(_, of)| unchanged(&of.account))
     }
 
-    /// Whether the shares hold all these writes as they are.
+    /// Whether all these writes fit in the current shares.
     pub(super) fn hold(&self, waiting: &[Waiting]) -> bool {
         self.groups.iter().all(|(group, of)| {
             let here = waiting.iter().filter(|(at, _)| *at == group.id);
@@ -108,7 +111,7 @@ impl Look {
     }
 }
 
-/// The share of a group that has not come yet.
+/// The share that a group has been allocated but has not received yet.
 pub(super) fn missing_share<'a>(
     deal: &'a row::Deal,
     group: &Group,
@@ -152,7 +155,8 @@ impl Router {
             groups: try_join_all(groups).await?,
         };
         if look.was_ever_limited() {
-            // Others may have raised the version a moment ago, and this node must deal like them.
+            // Other nodes may have just raised the cluster version, and this node must allocate the
+            // same way they do.
             self.cluster_cache.learn_version(DEALS);
         }
         Ok(look)

@@ -1,18 +1,19 @@
-//! Drives deals: the room that a limit leaves is dealt out anew to the groups.
+//! Drives quota allocation: divides the capacity that remains under a limit among the groups.
 //!
 //! ```text
-//!   look: limit, shares, usage ──> another node deals? wait ──> a share has not come? bring it ──> does the write fit now?
-//!    ^                                                          nothing was freed, and the limit has no room? full ─────────┤
-//!    └── somebody else's deal was first ── Deal ── what do they use? ── SetLimited in all data groups <─────────────────────┘
+//!   read limit, shares, usage ──> another node allocating? wait ──> share missing? deliver it ──> does the write fit now?
+//!    ^                                                          nothing was freed, and the limit is reached? full ──────────┤
+//!    └── another allocation came first ── Deal ── read their usage ── SetLimited in all data groups <───────────────────────┘
 //! ```
 //! Always true:
-//! * a write is refused for good only if there was a moment, after it was asked for, at which the limit had no room for it;
-//! * if group 0 or a data group has no quorum, that is not known: the answer is `Unavailable`. A share that was dealt out comes all the
-//!   same;
-//! * any node may drive a deal, stop at any point, and drive it at the same time as others.
+//! * a write is finally rejected only if, at some point after it was requested, it would have
+//!   exceeded the limit;
+//! * if group 0 or a data group has no quorum, that cannot be determined, and the result is
+//!   `Unavailable`. Shares that were already allocated are still delivered;
+//! * any node may drive an allocation, concurrently with other nodes, and may stop at any point.
 //!
-//! Elsewhere: the rules (`state::allowance`), who gets how much (`state::deal`), when a write asks for this (`kv::quota`), what the groups
-//! say (`account_look`).
+//! Elsewhere: the rules (`state::allowance`), the size of each share (`state::deal`), when a write
+//! triggers an allocation (`kv::quota`), each group's usage (`account_look`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,17 +36,19 @@ use crate::state::entry::Body;
 use crate::state::read;
 use crate::types::{AccountId, KvError, Limit, Refusal, Room, Usage};
 
-/// How often a deal is begun anew because another node's was first.
+/// How many times an allocation is restarted after losing a race to another node.
 const MAX_LOST_RACES: usize = 8;
-/// The same for a change of the limit, which must come through while writes compete for the last room.
+/// The same for a limit change, which must succeed even while writes compete for the last of the
+/// quota.
 const MAX_LOST_RACES_OF_A_CHANGE: usize = 64;
-/// So often a look finds that another node deals. Then that node is taken for dead.
+/// How many times to wait for another node's allocation before assuming that the node is dead.
 const MAX_WAITS: usize = 10;
-/// Up to so many milliseconds pass between two looks.
+/// The maximum delay between two checks, in milliseconds.
 const WAIT_MS: u64 = 40;
 
 impl Router {
-    /// Replaces the limit of an account. On return no group takes more than the new one allows.
+    /// Replaces the limit of an account. On return, no group accepts more than the new limit
+    /// allows.
     pub(crate) async fn set_limit(&self, account: AccountId, limit: Limit) -> Result<(), KvError> {
         self.require_version(DEALS).await?;
         let change = self.change_limit(account, limit);
@@ -67,8 +70,8 @@ impl Router {
         Err(changes_too_fast())
     }
 
-    /// Makes room for a write whose group has too little. Then its group has it, but other writes may be faster.
-    /// `Refused(QuotaExceeded)`: there is none.
+    /// Obtains quota for a write whose group's share is too small. On return the group has it, but
+    /// other writes may use it first. Returns `Refused(QuotaExceeded)` if the quota is exhausted.
     pub(crate) fn make_room(
         &self,
         account: AccountId,
@@ -85,7 +88,7 @@ impl Router {
         })
     }
 
-    /// Returns for each write whether there is room for it.
+    /// Returns, for each write, whether it fits in the quota.
     async fn find_room(
         &self,
         account: AccountId,
@@ -93,12 +96,13 @@ impl Router {
     ) -> Result<Vec<bool>, KvError> {
         let (mut waits, mut races) = (0, 0);
         loop {
-            // Often the room has come by now. Then groups without a majority do not matter.
+            // Often the share has arrived by now, in which case other groups need not have a
+            // quorum.
             let here = self.data_groups()?.into_iter();
             let here = here.filter(|group| waiting.iter().any(|(at, _)| *at == group.id));
             let look = self.look_at(account, here.collect()).await?;
             if !look.is_under_way() && look.hold(waiting) {
-                // If a share does not come, the write finds too little once more.
+                // If a share is not delivered, the write will find its share too small again.
                 let _ = self.bring_shares(account, &look).await;
                 return Ok(vec![true; waiting.len()]);
             }
@@ -122,11 +126,13 @@ impl Router {
         }
     }
 
-    /// Whether the limit has no room for any of these writes. A full bucket is found full without a deal.
+    /// Whether each of these writes would exceed the limit. Detects a full bucket without running
+    /// an allocation.
     ///
-    /// The groups are asked one by one, and meanwhile an object may be deleted in one and another written elsewhere: then the answers have
-    /// both. So they are asked twice. If nothing was freed up to the second answers, then between the two rounds no less was stored than
-    /// the first ones said.
+    /// The groups are queried one by one. Meanwhile an object may be deleted in one group and
+    /// another written elsewhere, and the responses would count both. So the groups are queried
+    /// twice. If nothing was freed up to the second responses, usage between the two rounds was at
+    /// least what the first responses reported.
     async fn is_full(
         &self,
         account: AccountId,
@@ -146,19 +152,21 @@ impl Router {
         Ok(second.deal.epoch == first.deal.epoch && second.nothing_was_freed())
     }
 
-    /// Brings groups the shares that somebody dealt out and did not deliver. The leader of group 0 calls this.
+    /// Delivers shares that were allocated but never delivered. Called by the leader of group 0.
     ///
-    /// It looks at what was dealt out since it last did, so it costs nothing while no room is dealt out, however many limits there are.
-    /// A group without a majority keeps no share from the others.
+    /// It checks only the allocations made since its last call, so it costs nothing while there are
+    /// no allocations, regardless of the number of limits. A group without a quorum does not delay
+    /// the other groups' shares.
     pub(crate) async fn finish_deals(&self) -> Result<(), KvError> {
         let directory = self.directory()?;
         let (dealt, memory) = (&directory.replica.dealt, &directory.memory);
         let groups = self.data_groups()?;
         let mut first_error = None;
         if !memory.knows_waiting_groups() {
-            // Once a term all groups say whose shares they wait for. What is dealt out from here on is noted when it is applied.
+            // Once per term, query all groups for the accounts whose shares they are waiting for.
+            // Later allocations are recorded when they are applied.
             dealt.lock().clear();
-            // Without limits nobody waits.
+            // Without limits, no group can be waiting.
             if directory.query(read::has_deals).await? {
                 let waiting = groups
                     .iter()
@@ -187,14 +195,15 @@ impl Router {
             },
         };
         if let Err(error) = brought {
-            // The next sweep goes on.
+            // The next sweep retries them.
             dealt.lock().extend(due);
             first_error.get_or_insert(error);
         }
         first_error.map_or(Ok(()), Err)
     }
 
-    /// Deals out the room of an account. Returns which of the waiting writes got theirs. `None`: another deal was first.
+    /// Allocates an account's remaining quota. Returns which of the waiting writes fit, or `None`
+    /// if another allocation came first.
     async fn deal(
         &self,
         account: AccountId,
@@ -206,8 +215,9 @@ impl Router {
         let Some(mut closed) = close(account, epoch, look).await? else {
             return Ok(None);
         };
-        // While they closed, an object may have been deleted in a group that had answered, and another written in one that had not: then
-        // the answers have both. Now nothing is taken any more, so what the groups say now is no more than there is.
+        // While the groups were closing, an object may have been deleted in a group that had
+        // responded and another written in one that had not, so the responses count both. Usage can
+        // no longer grow now, so a second reading does not overestimate it.
         let looks_again = crate::planted!("refused-while-room-moves", false, true);
         if looks_again {
             let closed = closed.iter_mut().zip(&look.groups);
@@ -236,14 +246,14 @@ impl Router {
             Ok(Answer::TryAgain(TryAgain::StaleEpoch(_))) => return Ok(None),
             Ok(Answer::Refused(refusal)) => return Err(refusal.into()),
             Ok(other) => return Err(KvError::Unavailable(format!("group 0: {other:?}"))),
-            // The next look tells.
+            // The next check shows whether it was committed.
             Err(KvError::Unknown(_)) => return Ok(None),
             Err(error) => return Err(error),
         }
         let groups = look.groups.iter().map(|(group, _)| group);
         let shares = groups.zip(&plan.shares);
         let credits = shares.map(|(group, share)| credit(group, account, epoch, limit, share));
-        // What fails here is done later, by the leader of group 0 or for the next write.
+        // Failed deliveries are retried later, by the leader of group 0 or for the next write.
         join_all(credits).await;
         Ok(Some(plan.fits))
     }
@@ -257,7 +267,8 @@ impl Router {
     }
 }
 
-/// From now on no group takes anything in this epoch until its share comes. Returns what each uses. `None`: another deal was first.
+/// Stops every group from using quota in this epoch until its share arrives. Returns each group's
+/// usage, or `None` if another allocation came first.
 async fn close(
     account: AccountId,
     epoch: u64,
@@ -275,12 +286,12 @@ async fn close(
         };
         Ok(Some(Closed::new(group.id, &row::Account::default(), used)))
     });
-    // All of them are waited for, whatever one says: an error must not leave messages behind.
+    // Wait for all of them even if one fails, so that an error leaves no messages in flight.
     let closed: Result<Vec<_>, KvError> = join_all(closing).await.into_iter().collect();
     Ok(closed.map_err(not_written)?.into_iter().collect())
 }
 
-/// Brings all groups the shares that they wait for. A group that does not answer keeps them from no other.
+/// Delivers all pending shares. An unresponsive group does not delay the others.
 async fn bring_all_shares(
     groups: &[Arc<Group>],
     deals: &[(AccountId, row::Deal)],
@@ -297,7 +308,7 @@ async fn bring_all_shares(
     join_all(brought).await.into_iter().collect()
 }
 
-/// Brings a group its share.
+/// Delivers a share to a group.
 async fn credit(
     group: &Arc<Group>,
     account: AccountId,
@@ -315,7 +326,7 @@ async fn credit(
     });
     let brought = group.propose_idempotent(body).await.map(drop);
     brought.inspect_err(
-        |error| tracing::debug!(%error, group = %group.id, "a share of a quota has to wait"),
+        |error| tracing::debug!(%error, group = %group.id, "could not deliver a quota share yet"),
     )
 }
 
@@ -323,7 +334,8 @@ async fn pause() {
     clock::sleep(Duration::from_millis(1 + random::below(WAIT_MS))).await;
 }
 
-/// What a deal leaves behind does not matter to the write that waits for it.
+/// Even if the allocation's outcome is unknown, the write that waits for it was certainly not
+/// applied.
 fn not_written(error: KvError) -> KvError {
     match error {
         KvError::Unknown(why) => KvError::Unavailable(why),
@@ -332,5 +344,5 @@ fn not_written(error: KvError) -> KvError {
 }
 
 fn changes_too_fast() -> KvError {
-    KvError::SlowDown("too many writes compete for the last room of a quota".to_owned())
+    KvError::SlowDown("too many writes are competing for the remaining quota".to_owned())
 }

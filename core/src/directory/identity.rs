@@ -1,9 +1,10 @@
-//! Users, access keys and policies as a gateway reads and changes them. What a row says is the gateway's business.
+//! Reads and changes users, access keys and policies on behalf of a gateway. Only the gateway
+//! interprets the rows.
 //!
 //! ```text
-//!   read: rows and the identity revision, in one view ── decide ── write, if the revision is still the same ── else from the start
+//!   read rows and identity revision in one view ── decide ── write if the revision is unchanged ── otherwise start over
 //! ```
-//! Always true: a change is decided with rows that are all still true when it is committed.
+//! Always true: the rows on which a change was based are all still current when it is committed.
 //!
 //! Elsewhere: the revision and its rule (`state::identity`).
 
@@ -28,19 +29,19 @@ use crate::state::identity::{TABLE, VERSION};
 use crate::state::read;
 use crate::types::{Bucket, IdentityChange, KvError, Refusal, Tenant};
 
-/// A node that is alone raises the cluster version within this time.
+/// A single node raises the cluster version within this time.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// Others may change identities at the same time. Of those that change them at once, one succeeds.
+/// Identities may be changed concurrently. Of several concurrent changes, one succeeds.
 const MAX_REPLANS: usize = 256;
 
-/// Identities at one moment.
+/// A consistent view of the identities.
 pub struct IdentityView<'a> {
     view: &'a dyn View,
 }
 
 impl IdentityView<'_> {
-    /// Raised by every change. What was read at the present revision is still true.
+    /// Incremented by every change. Anything read at the current revision is still valid.
     pub fn revision(&self) -> Result<u64, EngineError> {
         read::identity(self.view)
     }
@@ -50,12 +51,12 @@ impl IdentityView<'_> {
         Ok(VersionRow::read(self.view)?.was_created_with(version))
     }
 
-    /// A row.
+    /// The row with this key.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         Ok(read::opaque(self.view, TABLE, key)?.map(|row| row.value))
     }
 
-    /// All rows whose keys begin with `prefix`, with the rest of their keys, in order.
+    /// All rows whose keys begin with `prefix`, sorted, with the prefix removed from the keys.
     pub fn all(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
         read::opaques(self.view, TABLE, prefix)
     }
@@ -64,13 +65,13 @@ impl IdentityView<'_> {
         Ok(read::tenant(self.view, id)?.map(tenant_of_row))
     }
 
-    /// By id.
+    /// Sorted by ID.
     pub fn tenants(&self) -> Result<Vec<Tenant>, EngineError> {
         let tenants = read::tenants(self.view)?.into_iter();
         Ok(tenants.map(tenant_of_row).collect())
     }
 
-    /// The buckets of all tenants, by name.
+    /// The buckets of all tenants, sorted by name.
     pub fn buckets(&self) -> Result<Vec<Bucket>, EngineError> {
         read::buckets(self.view, "").collect()
     }
@@ -85,11 +86,11 @@ fn tenant_of_row(tenant: row::DirectoryTenant) -> Tenant {
     }
 }
 
-/// What a change is planned with.
+/// The revisions on which a change was based.
 struct ReadAt {
     identity: u64,
     next_bucket: u64,
-    /// Of the tenant to be deleted.
+    /// The revision of the tenant to be deleted.
     tenant: u64,
 }
 
@@ -143,10 +144,10 @@ impl Router {
                 Outcome::Stale => {}
             }
         }
-        Err(KvError::Unavailable("users and access keys change too fast".to_owned()).into())
+        Err(KvError::Unavailable("too many concurrent changes to users and access keys".to_owned()).into())
     }
 
-    /// Makes a tenant. `None`: there is one of this name.
+    /// Creates a tenant. Returns `None` if the name is taken.
     pub(crate) async fn create_tenant(
         self: &Arc<Self>,
         name: &str,
@@ -175,11 +176,13 @@ impl Router {
         }
     }
 
-    /// Identities, quotas and more need a cluster version. A node that is alone raises it by itself; what a cluster lacks is said when the
-    /// entry is refused. Returns whether the version is there.
+    /// Identities, quotas and other features require a minimum cluster version. A single node
+    /// raises it automatically; in a cluster, the rejection of the entry explains what is missing.
+    /// Returns whether the version is available.
     pub(crate) async fn raise_version_if_alone(&self, needed: ClusterVersion) -> bool {
         let cache = &self.cluster_cache;
-        // The others of a cluster hear of a raised version a moment later. Whoever changes something now asks for it.
+        // Other nodes learn of a raised version with a short delay, so query it before making a
+        // change.
         if !cache.may_write(needed)
             && let Ok(directory) = self.directory()
             && let Ok(row) = directory.query(VersionRow::read).await
@@ -197,12 +200,13 @@ impl Router {
         cache.may_write(needed)
     }
 
-    /// For what cannot do without: raises the version if this node is alone, otherwise says why it is not there.
+    /// For features that require the version: raises it on a single node, or returns an error that
+    /// explains why it is unavailable.
     pub(crate) async fn require_version(&self, needed: ClusterVersion) -> Result<(), KvError> {
         if self.raise_version_if_alone(needed).await {
             return Ok(());
         }
-        // Perhaps group 0 did not answer, and others have raised it.
+        // Group 0 may not have responded earlier, and other nodes may have raised it.
         let row = self.directory()?.query(VersionRow::read).await?;
         self.cluster_cache.learn_version(row.version());
         if row.version() >= needed {
@@ -211,7 +215,7 @@ impl Router {
         let is_alone = |known: &ClusterState| known.present().count() <= 1;
         Err(match self.cluster_cache.with(is_alone) {
             true => KvError::Unavailable(
-                "it needs a newer version of the store's format, which could not be written yet"
+                "this operation requires a newer storage format version, which could not be written yet"
                     .to_owned(),
             ),
             false => Refusal::Unsupported(too_new(needed)).into(),
@@ -219,7 +223,7 @@ impl Router {
     }
 }
 
-/// `None`: nothing is to be changed.
+/// Returns `None` if there is nothing to change.
 fn body_of(change: IdentityChange, at: &ReadAt) -> Option<Body> {
     let put = |key, value| {
         Body::PutOpaque(wire::PutOpaque {
@@ -254,9 +258,10 @@ mod tests {
     use crate::env::sim::{SimDisk, run};
     use crate::node::{Node, NodeOptions};
 
-    /// The first user of a new store is made at once, although that needs a newer cluster version than a store begins with.
+    /// The first user of a new store is created immediately, although that requires a newer cluster
+    /// version than a store starts with.
     #[test]
-    fn first_change_simply_works_on_a_node_that_is_alone() {
+    fn first_identity_change_succeeds_on_a_single_node() {
         run(1, async {
             let disk = SimDisk::new(1);
             disk.plant_dir("/").unwrap();

@@ -1,14 +1,14 @@
-//! Buckets, tenants and credentials in group 0, and how the facts of a bucket reach every group.
+//! Buckets, tenants and credentials in group 0, and the propagation of bucket state to every group.
 //!
 //! ```text
-//!   CreateBucket committed in group 0 ──> facts pushed to all data groups ──> each push confirmed in group 0 ──> answer
+//!   CreateBucket committed in group 0 ──> state pushed to all data groups ──> each push confirmed in group 0 ──> response
 //! ```
 //! Always true:
-//! * "No such bucket" is answered only after a linearizable read of group 0.
-//! * A change is answered after all groups confirmed it. If that takes too long, the answer is a 503 (`Unknown`, since the
-//!   change is committed), and the change is never rolled back: group 0 keeps the list of unfinished pushes, and its leader
-//!   finishes them.
-//! * Facts are pushed whole, and a group takes only a higher epoch.
+//! * "No such bucket" is returned only after a linearizable read of group 0.
+//! * A change is acknowledged after all groups have confirmed it. If that takes too long, the
+//!   response is a 503 (`Unknown`, since the change is committed). The change is never rolled back:
+//!   group 0 keeps the list of unfinished pushes, and its leader finishes them.
+//! * Bucket state is pushed in full, and a group accepts only a higher epoch.
 
 mod account_look;
 mod deals;
@@ -36,7 +36,7 @@ use crate::types::{
     Bucket, BucketLock, CreateBucket, CreateBucketError, Credentials, KvError, Refusal,
 };
 
-/// How often a command is planned anew because something changed meanwhile.
+/// How many times a command is replanned after a concurrent change.
 const MAX_REPLANS: usize = 16;
 /// Buckets per read of group 0.
 const BUCKET_PAGE: usize = 256;
@@ -54,14 +54,15 @@ impl Router {
             .await
     }
 
-    /// All buckets of a tenant, by name.
+    /// All buckets of a tenant, sorted by name.
     pub(crate) async fn buckets(&self, tenant: TenantId) -> Result<Vec<Bucket>, KvError> {
         let mut buckets = self.all_buckets().await?;
         buckets.retain(|bucket| bucket.tenant == tenant);
         Ok(buckets)
     }
 
-    /// The buckets of all tenants, by name. They are read in pages, because a read through another node is limited in size.
+    /// The buckets of all tenants, sorted by name. They are read in pages because a read through
+    /// another node is limited in size.
     pub(crate) async fn all_buckets(&self) -> Result<Vec<Bucket>, KvError> {
         let mut all: Vec<Bucket> = Vec::new();
         loop {
@@ -101,7 +102,7 @@ impl Router {
                 }
                 Ok(other) => return Err(unexpected(&other).into()),
                 Err(KvError::Refused(Refusal::BucketExists)) => {
-                    // `None`: it was deleted meanwhile, so try again.
+                    // `None` means that it was deleted in the meantime, so try again.
                     if let Some(bucket) = self.bucket(&create.name).await? {
                         return Err(CreateBucketError::Exists(Box::new(bucket)));
                     }
@@ -109,7 +110,7 @@ impl Router {
                 Err(error) => return Err(error.into()),
             }
         }
-        Err(KvError::Unavailable("the bucket comes and goes".to_owned()).into())
+        Err(KvError::Unavailable("the bucket is being created and deleted concurrently".to_owned()).into())
     }
 
     pub(crate) async fn change_bucket(
@@ -137,7 +138,7 @@ impl Router {
                 .then(|| default_retention(default(new.lock)));
             let same = versioning.is_none() && settings.is_none() && owner.is_none();
             if same && !lock && retention.is_none() {
-                // An earlier call may have ended before every group had the facts.
+                // An earlier call may have ended before every group had the bucket state.
                 self.push_facts_to_all(old.id).await?;
                 return Ok(old);
             }
@@ -163,11 +164,11 @@ impl Router {
             }
         }
         Err(KvError::Unavailable(
-            "the bucket changes too fast".to_owned(),
+            "too many concurrent changes to the bucket".to_owned(),
         ))
     }
 
-    /// A command of group 0. Only transactions and other changes can be in its way.
+    /// Proposes a command to group 0. Only transactions and other changes can block it.
     fn directory_command(
         self: &Arc<Self>,
         body: Body,
@@ -189,14 +190,14 @@ impl Router {
                 }
             }
             Err(KvError::Unavailable(
-                "transactions hold the bucket".to_owned(),
+                "the bucket is locked by transactions".to_owned(),
             ))
         })
     }
 
-    // ---- facts ----
+    // ---- bucket state ----
 
-    /// Pushes the facts of a bucket to a group that lacks them.
+    /// Pushes a bucket's state to a group that lacks it.
     pub(crate) async fn push_facts(&self, id: BucketId, group: &Group) -> Result<(), KvError> {
         let facts = self
             .directory()?
@@ -223,18 +224,18 @@ impl Router {
             }
         }
         Err(KvError::Unavailable(format!(
-            "{}: transactions hold the bucket",
+            "{}: the bucket is locked by transactions",
             group.id
         )))
     }
 
-    /// Pushes the facts of a bucket to every group, and confirms each push in group 0.
+    /// Pushes a bucket's state to every group and confirms each push in group 0.
     pub(crate) async fn push_facts_to_all(&self, id: BucketId) -> Result<(), KvError> {
         let facts = self
             .directory()?
             .query(|view| read::facts_to_push(view, id))
             .await?;
-        // Deleted meanwhile, and the deletion reached all groups by itself.
+        // The bucket was deleted in the meantime, and the deletion reaches all groups separately.
         let Some(facts) = facts else {
             return Ok(());
         };
@@ -263,7 +264,7 @@ impl Router {
         }
     }
 
-    /// Finishes pushes that were begun and not completed.
+    /// Finishes incomplete pushes.
     pub(crate) async fn finish_pushes(&self) -> Result<(), KvError> {
         let pushes = self.directory()?.query(read::pushes).await?;
         for (bucket, ..) in pushes {
@@ -274,7 +275,7 @@ impl Router {
 
     // ---- tenants, credentials ----
 
-    /// The tenant of this name, which is created if there is none.
+    /// The tenant with this name, which is created if it does not exist.
     pub(crate) async fn ensure_tenant(self: &Arc<Self>, name: &str) -> Result<TenantId, KvError> {
         for _ in 0..MAX_REPLANS {
             let tenants = self.directory()?.query(read::tenants).await?;
@@ -292,15 +293,15 @@ impl Router {
             match self.directory_command(body, WriteKind::Ordinary).await {
                 Ok(Outcome::Done(Done::Number(id))) => return Ok(TenantId(id)),
                 Ok(other) => return Err(unexpected(&other)),
-                // Somebody else made it.
+                // It was created concurrently.
                 Err(KvError::Refused(Refusal::Unsupported(_))) => {}
                 Err(error) => return Err(error),
             }
         }
-        Err(KvError::Unavailable("the tenant comes and goes".to_owned()))
+        Err(KvError::Unavailable("the tenant is being created and deleted concurrently".to_owned()))
     }
 
-    /// The credential under an access key, and the tenant it acts for.
+    /// The credential for an access key, and the tenant it belongs to.
     pub(crate) async fn credential(
         &self,
         access_key: &str,
@@ -314,14 +315,14 @@ impl Router {
         let all = self.directory()?.query(read::credentials).await?;
         let root = all.into_iter().find(|(_, credential)| credential.root);
         let (access_key, credential) =
-            root.ok_or_else(|| KvError::Unavailable("there is no root credential".to_owned()))?;
+            root.ok_or_else(|| KvError::Unavailable("no root credentials are set".to_owned()))?;
         Ok(Credentials {
             access_key,
             secret_key: credential.secret,
         })
     }
 
-    /// Makes these the root credentials, and deletes older ones.
+    /// Sets the root credentials and deletes older ones.
     pub(crate) async fn set_root_credentials(
         self: &Arc<Self>,
         root: &Credentials,
@@ -350,7 +351,7 @@ impl Router {
             self.put_credential(key, credential, revision).await?;
         }
         Err(KvError::Unavailable(
-            "the root credentials change too fast".to_owned(),
+            "too many concurrent changes to the root credentials".to_owned(),
         ))
     }
 
@@ -373,7 +374,7 @@ impl Router {
     }
 }
 
-/// How a command of group 0 ended.
+/// The result of a group 0 command.
 #[derive(Debug)]
 enum Outcome {
     Done(Done),
@@ -381,16 +382,17 @@ enum Outcome {
     Stale,
 }
 
-/// For an error after the change was committed. It must not look like "nothing was changed".
+/// Converts an error that occurred after the change was committed, so that it does not read as
+/// "nothing was changed".
 fn committed_but(error: KvError) -> KvError {
     match error {
         KvError::Unavailable(why) | KvError::NoRoom(why) => {
-            KvError::Unknown(format!("agreed, but not every group knows it yet: {why}"))
+            KvError::Unknown(format!("the change is committed but has not reached every group yet: {why}"))
         }
         other => other,
     }
 }
 
 fn unexpected(outcome: &Outcome) -> KvError {
-    KvError::Unknown(format!("group 0 answered {outcome:?}"))
+    KvError::Unknown(format!("unexpected response from group 0: {outcome:?}"))
 }

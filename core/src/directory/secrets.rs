@@ -1,6 +1,6 @@
-//! Secrets that all nodes of a cluster share: rows of group 0 that the core does not look into.
+//! Secrets shared by all nodes of a cluster: rows of group 0 that are opaque to the core.
 //!
-//! Always true: a secret is replaced only by somebody who has read the present one.
+//! Always true: a secret is replaced only by a caller that has read its current revision.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use crate::types::{KvError, SharedSecret};
 
 pub(crate) const TABLE: u8 = SharedSecret::TABLE;
 
-/// Whether a gateway asks for rows that only nodes may read: all secrets but the key ring.
+/// Whether a gateway is requesting rows that only nodes may read, namely any secret except the key
+/// ring.
 pub(crate) fn are_asked_for(asked: &peer::Rows) -> bool {
     let secrets = keys::opaques(TABLE);
     let keyring = keys::opaque(TABLE, SharedSecret::KEYRING.as_bytes());
@@ -42,7 +43,7 @@ impl Router {
         )
     }
 
-    /// Whether it was written. If not, another one was, since the revision that was read.
+    /// Returns false if the secret has been changed since `revision`.
     pub(crate) async fn set_secret(
         self: &Arc<Self>,
         name: &str,

@@ -1,8 +1,9 @@
-//! Tables of group 0 for the gateway's own rows, which the core does not look into.
+//! Tables in group 0 for the gateway's own rows, which are opaque to the core.
 //!
-//! Always true: a row is replaced or deleted only by somebody who has read the present one.
+//! Always true: a row is replaced or deleted only by a caller that has read its current revision.
 //!
-//! Elsewhere: secrets of the cluster (`secrets`), users and access keys (`identity`), which have rules of their own.
+//! Elsewhere: cluster secrets (`secrets`), and users and access keys (`identity`), which have their
+//! own rules.
 
 use std::sync::Arc;
 
@@ -49,7 +50,7 @@ impl Router {
             .await
     }
 
-    /// Whether it was written. If not, another one was, since the revision that was read.
+    /// Returns false if the row has been changed since `revision`.
     pub(crate) async fn put_shared_row(
         self: &Arc<Self>,
         table: SharedTable,
@@ -75,7 +76,7 @@ impl Router {
         Ok(id.iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
-    /// What this node has applied of group 0, if it leads it.
+    /// The applied index of group 0, if this node is its leader.
     pub(crate) fn led_directory(&self) -> Option<u64> {
         let directory = self.directory().ok()?;
         directory.leads().then(|| directory.replica.applied())

@@ -1,14 +1,14 @@
-//! A block: the unit that runs are read, checked and cached in.
+//! A block: the unit in which SSTables are read, verified and cached.
 //!
 //! ```text
 //!   | magic | crc32c | run number | run nonce | offset | length | kind, codec, 0 | body ...
 //! ```
 //! Always true:
-//! * a block states its run and its offset there, so that a misdirected read or write is noticed;
-//! * the checksum covers every byte behind it.
+//! * a block records its SSTable and its offset, so a misdirected read or write is detected;
+//! * the checksum covers every byte after it.
 //!
-//! Elsewhere: bodies that hold rows (`rows`), which blocks a run has (`run`, `run_writer`), every byte
-//! ([runs.md](../../../docs/formats/runs.md)).
+//! Elsewhere: bodies that hold rows (`rows`), the blocks of an SSTable (`run`, `run_writer`), the
+//! byte layout ([runs.md](../../../docs/formats/runs.md)).
 
 use std::fmt;
 
@@ -18,14 +18,15 @@ use crc_fast::CrcAlgorithm;
 /// Bytes before the body.
 pub const HEADER: usize = 40;
 const MAGIC: u32 = u32::from_le_bytes(*b"mkr1");
-/// The first byte behind the checksum.
+/// The first byte after the checksum.
 const CHECKED_FROM: usize = 8;
 
-/// Never used twice. A number alone may be: if a crash comes before a manifest names the run, the next run gets the
-/// same number, while blocks of the first one may still lie on the disk.
+/// Identifies an SSTable and is never reused. The number alone can be: after a crash that precedes
+/// the manifest update, the next SSTable gets the same number while blocks of the first may still
+/// be on disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RunId {
-    /// Counts up within a store.
+    /// Increases within a store.
     pub number: u64,
     /// Random.
     pub nonce: u64,
@@ -42,22 +43,22 @@ impl fmt::Display for RunId {
 pub enum BlockKind {
     /// Rows.
     Data = 1,
-    /// Last keys and places of data blocks.
+    /// Last keys and locations of data blocks.
     Index = 2,
-    /// Last keys and places of index and filter blocks.
+    /// Last keys and locations of index and filter blocks.
     Root = 3,
     /// A bloom filter over the rows below one index block.
     Filter = 4,
-    /// The last block of a run.
+    /// The last block of an SSTable.
     Footer = 5,
 }
 
-/// Why bytes are not the block that was asked for.
+/// Why some bytes are not the expected block.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct BadBlock(pub String);
 
-/// The little-endian number at `at`; 0 where the bytes end before.
+/// The little-endian number at `at`, or 0 if `bytes` is too short.
 pub fn u32_at(bytes: &[u8], at: usize) -> u32 {
     bytes
         .get(at..at + 4)
@@ -65,7 +66,7 @@ pub fn u32_at(bytes: &[u8], at: usize) -> u32 {
         .map_or(0, u32::from_le_bytes)
 }
 
-/// The little-endian number at `at`; 0 where the bytes end before.
+/// The little-endian number at `at`, or 0 if `bytes` is too short.
 pub fn u64_at(bytes: &[u8], at: usize) -> u64 {
     bytes
         .get(at..at + 8)
@@ -77,7 +78,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
-/// Puts the header before a body.
+/// Prepends the header to a body.
 pub fn seal(kind: BlockKind, run: RunId, offset: u64, body: &[u8]) -> Bytes {
     let mut block = Vec::with_capacity(HEADER + body.len());
     block.extend_from_slice(&MAGIC.to_le_bytes());
@@ -97,14 +98,14 @@ pub fn seal(kind: BlockKind, run: RunId, offset: u64, body: &[u8]) -> Bytes {
 pub fn unseal(kind: BlockKind, run: RunId, offset: u64, block: &Bytes) -> Result<Bytes, BadBlock> {
     let bad = |what: String| Err(BadBlock(format!("block at {offset}: {what}")));
     if block.len() < HEADER {
-        return bad(format!("only {} bytes are there", block.len()));
+        return bad(format!("truncated to {} bytes", block.len()));
     }
     let found = u32_at(block, 0);
     if found != MAGIC {
-        return bad(format!("magic {found:#010x}"));
+        return bad(format!("invalid magic number {found:#010x}"));
     }
     if crc32c(&block[CHECKED_FROM..]) != u32_at(block, 4) {
-        return bad("checksum differs".into());
+        return bad("checksum mismatch".into());
     }
     let owner = RunId {
         number: u64_at(block, 8),
@@ -112,7 +113,7 @@ pub fn unseal(kind: BlockKind, run: RunId, offset: u64, block: &Bytes) -> Result
     };
     if owner != run || u64_at(block, 24) != offset {
         return bad(format!(
-            "this is the block at {} of run {owner}",
+            "misplaced block: it belongs at offset {} of SSTable {owner}",
             u64_at(block, 24)
         ));
     }
@@ -121,7 +122,7 @@ pub fn unseal(kind: BlockKind, run: RunId, offset: u64, block: &Bytes) -> Result
         || block[37] != 0
     {
         return bad(format!(
-            "{} bytes of kind {} codec {}",
+            "unexpected header: {} bytes, kind {}, codec {}",
             u32_at(block, 32),
             block[36],
             block[37]
@@ -130,8 +131,8 @@ pub fn unseal(kind: BlockKind, run: RunId, offset: u64, block: &Bytes) -> Result
     Ok(block.slice(HEADER..))
 }
 
-/// Kind and length, header included, of the block that begins with this header. Not checked: enough to go through a
-/// file.
+/// The kind and total length of the block that starts with this header. Not verified, but
+/// sufficient for walking a file.
 pub fn peek(header: &[u8]) -> Option<(BlockKind, usize)> {
     if header.len() < HEADER || u32_at(header, 0) != MAGIC {
         return None;
@@ -157,9 +158,9 @@ mod tests {
         nonce: 0xfeed,
     };
 
-    /// A disk that flips any bit or returns another block is noticed.
+    /// Any flipped bit or misplaced block is detected.
     #[test]
-    fn flipped_or_misplaced_block_is_noticed() {
+    fn flipped_or_misplaced_block_is_detected() {
         let block = seal(BlockKind::Data, RUN, 4096, b"body");
         assert_eq!(
             unseal(BlockKind::Data, RUN, 4096, &block).unwrap(),

@@ -1,14 +1,14 @@
 //! The block cache: bounded, and shared by all stores of a node.
 //!
-//! Every lookup needs filter and index blocks, so the runs hold these themselves (`pin`) while there is room: about
-//! two bytes for each row.
+//! Every lookup needs filter and index blocks, so SSTables hold these themselves (`pin`) while
+//! capacity allows. They take about two bytes per row.
 //!
 //! Always true:
-//! * the cache never holds more bytes than its capacity, and no more are pinned. A block too large for its shard is
-//!   not kept;
-//! * only checked blocks are in it;
-//! * which block is evicted depends on the order of calls alone (CLOCK). Hash tables are only looked up, never
-//!   iterated.
+//! * the cache never holds more bytes than its capacity, and the same limit applies to pinned
+//!   bytes. A block too large for its shard is not cached;
+//! * it holds only verified blocks;
+//! * eviction (CLOCK) depends only on the order of calls. Hash tables are used only for lookups,
+//!   never iterated.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -20,10 +20,10 @@ use parking_lot::Mutex;
 use super::rows::Rows;
 
 const SHARDS: usize = 16;
-/// Memory of a slot and its table entry, beside the block.
+/// Memory overhead of a slot and its table entry.
 const SLOT_COST: usize = 128;
 
-/// A checked block, ready to be searched.
+/// A verified block, ready to be searched.
 #[derive(Clone)]
 pub enum Cached {
     /// A block of rows (data or index).
@@ -42,7 +42,7 @@ impl Cached {
     }
 }
 
-/// Identifies an open run in this cache; never reused.
+/// Identifies an open SSTable in this cache; never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FileId(u64);
 
@@ -139,7 +139,7 @@ impl BlockCache {
         }
     }
 
-    /// Whether a run may hold so many more bytes. They count until `unpin`.
+    /// Whether an SSTable may pin `bytes` more bytes. They count until `unpin`.
     pub fn pin(&self, bytes: usize) -> bool {
         let fits = |pinned: usize| (pinned + bytes <= self.max_pinned).then_some(pinned + bytes);
         self.pinned
@@ -151,7 +151,7 @@ impl BlockCache {
         self.pinned.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// The id of a run that was just opened.
+    /// Assigns an ID to a newly opened SSTable.
     pub fn new_file(&self) -> FileId {
         FileId(self.next_file.fetch_add(1, Ordering::Relaxed))
     }
@@ -183,7 +183,7 @@ impl BlockCache {
         found
     }
 
-    /// Keeps a block if it fits.
+    /// Caches a block if it fits.
     pub fn put(&self, file: FileId, at: u64, block: Cached) {
         let (key, bytes) = ((file.0, at), block.bytes());
         if bytes > self.shard_capacity {
@@ -213,7 +213,7 @@ impl BlockCache {
         shard.places.insert(key, place);
     }
 
-    /// Removes the blocks of a run.
+    /// Removes the blocks of an SSTable.
     pub fn forget(&self, file: FileId) {
         for shard in &self.shards {
             let mut shard = shard.lock();
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn cache_stays_within_its_bytes_and_keeps_what_is_used() {
+    fn cache_stays_within_capacity_and_keeps_hot_blocks() {
         let cache = BlockCache::new(1 << 20);
         let (hot, cold) = (cache.new_file(), cache.new_file());
         for at in 0..20u64 {
@@ -256,7 +256,7 @@ mod tests {
             cache.put(cold, at, block(1000));
             assert!(
                 cache.get(hot, at % 20).is_some(),
-                "a block in use left after {at} others came"
+                "a hot block was evicted after {at} other insertions"
             );
         }
         assert!(cache.stats().bytes <= 1 << 20);
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_pinned_than_the_cache_was_given() {
+    fn pinned_bytes_do_not_exceed_capacity() {
         let cache = BlockCache::new(1000);
         assert!(cache.pin(600) && cache.pin(400) && !cache.pin(1));
         cache.unpin(600);

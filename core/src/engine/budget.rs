@@ -1,7 +1,7 @@
-//! The memory that all overlays of a node may use together.
+//! The memory budget shared by all memtables of a node.
 //!
-//! No write is refused. Above the limit a group makes a checkpoint, which frees its overlay. Until the checkpoint is
-//! durable its rows still count.
+//! Writes are never rejected. Above the limit, a group takes a checkpoint, which frees its
+//! memtable. The rows still count until the checkpoint is durable.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,7 +24,7 @@ impl OverlayBudget {
         })
     }
 
-    /// Bytes of all overlays.
+    /// Total bytes of all memtables.
     pub fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
@@ -33,7 +33,7 @@ impl OverlayBudget {
         self.limit
     }
 
-    /// Whether a group should make a checkpoint, best the one with the largest overlay.
+    /// Whether a group should take a checkpoint, preferably the one with the largest memtable.
     pub fn is_over(&self) -> bool {
         self.used() > self.limit
     }
@@ -49,7 +49,7 @@ impl OverlayBudget {
     }
 }
 
-/// The bytes of one overlay. They count until this is dropped.
+/// The bytes of one memtable. They count until this is dropped.
 pub struct BudgetShare {
     budget: Arc<OverlayBudget>,
     held: AtomicUsize,
@@ -63,7 +63,8 @@ impl BudgetShare {
         }
     }
 
-    /// Sets the overlay's bytes. Call it under the overlay's write lock, so that calls do not overtake each other.
+    /// Sets the memtable's size. Call it under the memtable's write lock, so that calls are not
+    /// reordered.
     pub fn set(&self, bytes: usize) {
         let before = self.held.swap(bytes, Ordering::Relaxed);
         if bytes >= before {
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_add_up_and_are_given_back() {
+    fn shares_add_up_and_are_released() {
         let budget = OverlayBudget::new(100);
         let (a, b) = (
             BudgetShare::new(budget.clone()),

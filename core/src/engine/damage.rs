@@ -1,7 +1,8 @@
-//! Damaged files of a store, and those that were repaired.
+//! Tracks a store's damaged and repaired files.
 //!
-//! With twins a read is served from the other copy, and `RunStore::repair` replaces the damaged file. Without twins
-//! the group fetches a checkpoint from another member. A group that has none turns read-only.
+//! With mirror copies, reads are served from the other copy and `RunStore::repair` replaces the
+//! damaged file. Without them, the group fetches a checkpoint from another replica. A group with no
+//! other replica becomes read-only.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ pub struct DamagedFile {
     pub file: String,
     /// The first damage that was found.
     pub what: String,
-    /// The twin has the damaged blocks, so nothing is lost.
+    /// The mirror copy has intact versions of the damaged blocks, so nothing is lost.
     pub repairable: bool,
 }
 
@@ -27,7 +28,7 @@ pub struct RepairedFile {
     pub what: String,
 }
 
-/// Readers add what they find.
+/// Readers record the damage they find here.
 #[derive(Default)]
 pub struct DamageList {
     damaged: Mutex<BTreeMap<String, DamagedFile>>,
@@ -35,7 +36,7 @@ pub struct DamageList {
 }
 
 impl DamageList {
-    /// Notes a damaged file. One that is not repairable stays so, whatever is found later.
+    /// Records a damaged file. Once a file is marked unrepairable, it stays so.
     pub fn note(&self, file: &str, what: &str, repairable: bool) {
         let mut damaged = self.damaged.lock();
         match damaged.get_mut(file) {
@@ -52,7 +53,7 @@ impl DamageList {
         }
     }
 
-    /// By name.
+    /// Sorted by name.
     pub fn all(&self) -> Vec<DamagedFile> {
         self.damaged.lock().values().cloned().collect()
     }
@@ -61,12 +62,12 @@ impl DamageList {
         self.damaged.lock().contains_key(file)
     }
 
-    /// The file does not belong to the store any more.
+    /// Forgets a file that no longer belongs to the store.
     pub fn forget(&self, file: &str) {
         self.damaged.lock().remove(file);
     }
 
-    /// The file was written again. If it was damaged, it is listed as repaired.
+    /// Records that the file was rewritten. If it was damaged, it is listed as repaired.
     pub fn note_repaired(&self, file: &str) {
         let damage = self.damaged.lock().remove(file);
         if let Some(DamagedFile { file, what, .. }) = damage {

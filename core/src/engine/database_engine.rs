@@ -1,22 +1,23 @@
-//! An engine that reads from sled or RocksDB: our overlay and checkpoints, and the database in place of the runs
-//! ([why](../../../docs/decisions/sled-and-rocksdb.md)).
+//! An engine that reads from sled or RocksDB. It uses minikv's memtable and checkpoints, and reads
+//! the database instead of the SSTables ([why](../../../docs/decisions/sled-and-rocksdb.md)).
 //!
 //! ```text
-//!   write ──> overlay ──checkpoint──> run + manifest (durable) ──then──> table (the same rows) ──> overlay frees its layers
-//!   read  ──> overlay, then table; the runs are read only to load a table
+//!   write ──> memtable ──checkpoint──> SSTable + manifest (durable) ──then──> table (same rows) ──> memtable frees its layers
+//!   read  ──> memtable, then table; SSTables are read only to load a table
 //! ```
-//! The overlay holds changes and applied mark as one batch, and the table goes from one checkpoint to the next. So
-//! the database needs no snapshots (sled has none), and whatever it loses is in the runs.
+//! The memtable applies changes and the applied mark as one batch, and the table advances from one
+//! checkpoint to the next. So the database needs no snapshots (sled has none), and anything it
+//! loses is still in the SSTables.
 //!
 //! Always true:
-//! * a layer enters the table only after the manifest has its rows, and leaves the overlay only when all of it is in
-//!   the table;
-//! * a reader that began before a layer never sees the table with it: a layer's rows wait in the overlay until every
-//!   earlier view and scan has ended;
-//! * a checkpoint is one moment, as in `native`.
+//! * a layer enters the table only after the manifest covers its rows, and leaves the memtable only
+//!   when all of it is in the table;
+//! * a reader never sees a layer in the table that is newer than the reader: a layer's rows stay in
+//!   the memtable until every earlier view and scan has ended;
+//! * a checkpoint captures a single point in time, as in `native`.
 //!
-//! Elsewhere: what readers see (`database_view`), whether a start can use a table (`table`), files of checkpoints
-//! (`run_store`).
+//! Elsewhere: the readers' view (`database_view`), whether a table is usable at startup (`table`),
+//! checkpoint files (`run_store`).
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -47,7 +48,7 @@ use super::{
 
 #[derive(Clone, Debug)]
 pub struct DatabaseOptions {
-    /// On the real disk. Nothing else lies there, and all of it may be removed.
+    /// A directory on the real disk. Nothing else is stored there, and all of it may be removed.
     pub dir: PathBuf,
     pub cache_bytes: usize,
 }
@@ -69,7 +70,7 @@ struct Inner<D> {
     merger: Arc<Merger>,
     /// One batch or freeze at a time.
     writing: Mutex<()>,
-    /// One checkpoint or install at a time; holds the newest moment that is durable.
+    /// Serializes checkpoints and installs. Holds the number of the newest durable freeze.
     covered: tokio::sync::Mutex<u64>,
 }
 
@@ -77,15 +78,16 @@ struct State<D> {
     overlay: Overlay,
     /// An error if an install could not create the table. Reads return it until the next start has created one.
     table: Result<Arc<Table<D>>, EngineError>,
-    /// Every view and scan holds the epoch in which it began. Each moment ends one.
+    /// Every view and scan holds the epoch in which it began. Each freeze ends an epoch.
     read_epoch: Arc<()>,
-    /// Earlier epochs in which somebody may still read, with the moment that ended each.
+    /// Earlier epochs that may still have readers, each with the number of the freeze that ended
+    /// it.
     past_epochs: Vec<(u64, Weak<()>)>,
 }
 
 impl<D: Database> DatabaseEngine<D> {
-    /// Opens the newest checkpoint. A database that does not belong to it is created again. Blocks: call it on an env
-    /// thread.
+    /// Opens the newest checkpoint and rebuilds the database if it does not match. This blocks, so
+    /// call it on an env thread.
     pub async fn open(
         options: StoreOptions,
         budget: Arc<OverlayBudget>,
@@ -132,7 +134,7 @@ impl<D: Database> DatabaseEngine<D> {
     }
 }
 
-/// The overlay right after a checkpoint.
+/// The memtable immediately after a checkpoint.
 fn empty_overlay(set: &RunSet) -> Overlay {
     Overlay {
         applied: set.manifest().applied.clone(),
@@ -237,8 +239,8 @@ impl<D: Database> Inner<D> {
         Ok(self.store.set().info())
     }
 
-    /// Before a checkpoint adds a run, a table that has everything so far takes the names of the runs as they are
-    /// now, merged. After a crash only the new run must be loaded then.
+    /// Before a checkpoint adds an SSTable, an up-to-date table records the names of the current,
+    /// merged SSTables. After a crash, only the new SSTable then has to be loaded.
     fn follow_merges(&self, covered: u64) -> Result<(), EngineError> {
         let (waiting, table) = {
             let state = self.state.read();
@@ -251,7 +253,7 @@ impl<D: Database> Inner<D> {
         }
     }
 
-    /// Moves durable layers into the table, unless a reader that began before them is still there.
+    /// Moves durable layers into the table, unless an older reader is still active.
     fn move_to_table(&self, covered: u64) -> Result<(), EngineError> {
         let (layers, table) = {
             let mut state = self.state.write();

@@ -1,8 +1,8 @@
-//! What readers of a [`DatabaseEngine`](super::database_engine::DatabaseEngine) see: an overlay and the table below it,
-//! as they were at one moment.
+//! A point-in-time view of a [`DatabaseEngine`](super::database_engine::DatabaseEngine): a memtable
+//! and the table below it.
 //!
-//! Always true: a key that is in both has the overlay's row. Rows of later moments do not enter the table while a view or
-//! a scan holds its epoch.
+//! Always true: for a key that is in both, the memtable's row wins. Later rows do not enter the
+//! table while a view or a scan holds its epoch.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::run_writer::RowSource;
 use super::table::{Database, Table};
 use super::{EngineError, RowIter, View};
 
-/// A scan reads rows of the table in pages, each twice as long as the one before.
+/// A scan reads the table in pages, each twice as long as the previous one.
 const FIRST_PAGE: usize = 16;
 const MAX_PAGE: usize = 512;
 
@@ -53,7 +53,8 @@ impl<D: Database> View for DatabaseView<D> {
     }
 }
 
-/// Rows of overlay and table in one order. A key that is in both has the overlay's row.
+/// Merges the rows of the memtable and the table. For a key that is in both, the memtable's row
+/// wins.
 struct Layered<D> {
     upper: Merged,
     next_upper: Option<(Bytes, Option<Bytes>)>,

@@ -1,17 +1,18 @@
 //! The digest of a state: the sum mod 2^128 of a 128-bit hash of every live row.
 //!
-//! Two replicas with the same digest at the same applied mark have the same rows. The order of the rows does not
-//! matter, so each write adds the hash of the new row and subtracts that of the old one. A scan can compute the
-//! digest again at any time.
+//! Two replicas with the same digest at the same applied mark have the same rows. Row order does
+//! not matter, so each write adds the hash of the new row and subtracts that of the old one. A scan
+//! can recompute the digest at any time.
 //!
-//! The engine reads the old rows itself, unless the batch has `digest_delta`. For keys in the newest overlay this
-//! costs nothing, because inserting returns the old row. Other keys are looked up, which bloom filters make cheap.
+//! The engine reads the old rows itself, unless the batch has `digest_delta`. For keys in the
+//! newest memtable this is free, because inserting returns the old row. Other keys are looked up,
+//! which bloom filters make cheap.
 
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::{EngineError, View};
 
-/// Shorter rows, which most are, are copied to the stack and hashed with one call.
+/// Rows up to this size, which is most of them, are copied to the stack and hashed in one call.
 const ON_STACK: usize = 1024;
 
 /// xxh3-128 (seed 0) of the key's length (u32 LE), key and row. Without the length, bytes could move from row to key

@@ -1,8 +1,8 @@
-//! Reads a durable checkpoint, row by row or file by file, while the engine goes on.
+//! Reads a durable checkpoint, row by row or file by file, while the engine keeps running.
 //!
-//! Always true: everything it returns belongs to one checkpoint, and every block was checked. A merge or a later
-//! checkpoint does not change that: deleted files stay readable through open handles, and their room is free after
-//! the last handle is closed.
+//! Always true: everything returned belongs to one checkpoint, and every block has been verified.
+//! Merges and later checkpoints do not affect this: deleted files stay readable through open
+//! handles, and their space is freed when the last handle is closed.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ impl Export {
         self.0.info()
     }
 
-    /// The encoded manifest, for `IncomingCheckpoint::begin` of the receiver.
+    /// The encoded manifest, for the receiver's `IncomingCheckpoint::begin`.
     pub fn manifest(&self) -> Bytes {
         self.0.manifest().encode()
     }
@@ -43,8 +43,8 @@ impl Export {
         self.0.manifest().runs.iter().map(file).collect()
     }
 
-    /// Whole blocks of a file from `at` on: about `len` bytes, but at least one block. A block must begin at `at`.
-    /// Empty at the end.
+    /// Reads whole blocks of a file starting at `at`, which must be a block boundary: about `len`
+    /// bytes, but at least one block. Returns nothing at the end of the file.
     pub fn read(&self, file: usize, at: u64, len: usize) -> Result<Bytes, EngineError> {
         let Some(run) = self.0.runs().get(file) else {
             return Ok(Bytes::new());

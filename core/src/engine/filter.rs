@@ -1,14 +1,14 @@
-//! A bloom filter for a part of a run. For most keys that are not there it says so, and the lookup of a new key reads
-//! no block of rows ([why](../../../docs/decisions/bloom-filters.md)).
+//! A bloom filter for part of an SSTable. It rules out most absent keys, so looking up a new key
+//! reads no data block ([why](../../../docs/decisions/bloom-filters.md)).
 //!
 //! ```text
 //!   | kind 1 (u8) | probes (u8) | 0 (u16) | lines (u32 LE) | lines of 64 bytes ... |
 //! ```
-//! All probes of a key fall into one line of 512 bits, which is one cache line. There is a filter for each index
-//! block (about 10,000 rows). It is read when it is first needed, so filters take memory only for the parts that are
-//! used.
+//! All probes for a key fall into one line of 512 bits, which is one cache line. There is one
+//! filter per index block (about 10,000 rows). It is loaded on first use, so filters take memory
+//! only for the parts in use.
 //!
-//! Always true: the filter never denies a key that was added.
+//! Always true: the filter has no false negatives.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
@@ -17,10 +17,10 @@ const KIND: u8 = 1;
 const PROBES: u8 = 7;
 const LINE: usize = 64;
 const HEAD: usize = 8;
-/// With 10 bits a key, about 1.3 % of absent keys pass.
+/// With 10 bits per key, the false positive rate is about 1.3%.
 const BITS_PER_KEY: usize = 10;
 
-/// A key, hashed once for the filters of all runs.
+/// A key, hashed once for the filters of all SSTables.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyHash(u128);
 
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn added_keys_are_never_denied_and_most_others_are() {
+    fn filter_has_no_false_negatives_and_few_false_positives() {
         let hash = |n: u32| KeyHash::of(&n.to_be_bytes());
         let keys: Vec<KeyHash> = (0..10_000).map(hash).collect();
         let body = Bytes::from(build(&keys));

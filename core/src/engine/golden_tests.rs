@@ -1,7 +1,8 @@
-//! Files in `golden/`, written by the first version. Their bytes never change.
+//! Tests against the files in `golden/`, which were written by the first version and never change.
 //!
-//! The current writer must write the same bytes (or raise the format), and the current reader must read them. After a
-//! change of format add a new set: `cargo test -p minikv-core write_golden_files -- --ignored`, under a new name.
+//! The current writer must produce the same bytes (or raise the format version), and the current
+//! reader must read them. After a format change, add a new set under a new name:
+//! `cargo test -p minikv-core write_golden_files -- --ignored`.
 
 #![allow(clippy::unwrap_used)]
 
@@ -117,7 +118,7 @@ fn run(id: RunId, rows: &Rows) -> (super::run::RunMeta, Vec<u8>) {
         .disk
         .open("/d/run".as_ref(), Open::CreateNew)
         .unwrap();
-    // The format does not fix the length of blocks. These files were written when it was 8 KiB.
+    // The format does not fix the block size. These files use 8 KiB.
     let mut writer = RunWriter::new(id, vec![file]).with_blocks_of(8 << 10);
     rows.iter()
         .for_each(|(key, row)| writer.add(key, row.as_deref()));
@@ -194,9 +195,9 @@ fn manifest_files(manifest: &Manifest, suffix: &str) -> Files {
     ]
 }
 
-/// Every later version reads a store on disk: no byte may change unnoticed.
+/// Every later version must read existing stores, so no byte may change unnoticed.
 #[test]
-fn todays_writer_writes_the_golden_bytes() {
+fn writer_produces_the_golden_bytes() {
     for ((name, bytes), (golden_name, golden)) in written().iter().zip(GOLDEN) {
         assert_eq!(name, golden_name);
         assert!(
@@ -223,7 +224,7 @@ fn options(files: &[(&str, &[u8])]) -> StoreOptions {
 }
 
 #[test]
-fn todays_reader_reads_the_golden_bytes() {
+fn reader_reads_the_golden_bytes() {
     sim::run(1, async {
         let (budget, merger) = (OverlayBudget::new(1 << 20), Merger::new(0));
         let engine = Native::open(options(&GOLDEN[..3]), budget.clone(), merger.clone())
@@ -261,7 +262,7 @@ fn todays_reader_reads_the_golden_bytes() {
     });
 }
 
-/// Run by hand when a new format gets its golden set.
+/// Run this manually to create the golden files for a new format.
 #[test]
 #[ignore = "writes golden files"]
 #[allow(

@@ -1,8 +1,10 @@
-//! A checkpoint of another member: received into a directory of its own, checked, then installed in one switch.
+//! A checkpoint from another replica: received into its own directory, verified, then installed
+//! atomically.
 //!
 //! Always true:
-//! * until the switch is durable the engine keeps its old rows. A crash leaves files that the next start removes;
-//! * before the install every block was read back, and every file compared with the manifest.
+//! * the engine keeps its old rows until the switch is durable. Files left by a crash are removed
+//!   at the next start;
+//! * before the install, every block has been read back and every file compared with the manifest.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use super::run_set::RunSet;
 use super::run_store::{RunStore, io_error};
 use crate::env::disk::{Disk, File, Open};
 
-/// A checkpoint while it is received.
+/// A checkpoint that is being received.
 pub struct IncomingCheckpoint {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -33,12 +35,13 @@ pub struct ReceivedCheckpoint {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     manifest: Manifest,
-    /// Whether every file has its twin.
+    /// Whether every file has a mirror copy.
     twins: bool,
 }
 
 impl IncomingCheckpoint {
-    /// `dir`: on the engine's disk, and used for nothing else. Files that lie there are removed.
+    /// `dir` must be on the engine's disk and used for nothing else. Existing files in it are
+    /// removed.
     pub async fn begin(
         disk: Arc<dyn Disk>,
         dir: PathBuf,
@@ -89,8 +92,8 @@ impl IncomingCheckpoint {
         self.manifest.runs.iter().map(|run| run.len)
     }
 
-    /// Makes all files durable and reads them back. `twins`: writes each file a second time, for a store with twins,
-    /// so that the install itself needs no more room.
+    /// Makes all files durable and reads them back. With `twins`, also writes a mirror copy of each
+    /// file, so that the install itself needs no more disk space.
     pub async fn finish(self, twins: bool) -> Result<ReceivedCheckpoint, EngineError> {
         let IncomingCheckpoint {
             disk,
@@ -144,7 +147,7 @@ fn check(disk: &Arc<dyn Disk>, dir: &Path, meta: super::run::RunMeta) -> Result<
     if crc.finalize() != run.meta().crc64 {
         return Err(damaged(
             name,
-            "its blocks are good but not those of the manifest",
+            "its blocks are valid, but its checksum does not match the manifest",
         ));
     }
     Ok(())
@@ -174,7 +177,7 @@ impl ReceivedCheckpoint {
     }
 }
 
-/// Writes a file a second time, durably but for its name.
+/// Copies a file and fsyncs its data, but not its directory entry.
 async fn copy(disk: &dyn Disk, dir: &Path, from: &str, to: &str) -> Result<(), EngineError> {
     let step = || io_error(format!("copy {from}"));
     let source = disk.open(&dir.join(from), Open::Read).map_err(step())?;
@@ -209,14 +212,14 @@ impl RunStore {
             twins,
         } = prepared;
         if self.twins && !twins {
-            let what = "a checkpoint came without the twins that this store keeps";
+            let what = "the received checkpoint lacks the mirror copies that this store requires";
             return Err(EngineError::GivenUp(what.to_owned()));
         }
         let copies: &[bool] = if self.twins { &[false, true] } else { &[false] };
         for run in &manifest.runs {
             for name in copies.iter().map(|twin| run.file_name(*twin)) {
                 disk.rename(&dir.join(&name), &self.dir.join(&name))
-                    .map_err(io_error(format!("move {name} in")))?;
+                    .map_err(io_error(format!("move {name} into the store")))?;
             }
         }
         self.sync_dir().await?;
@@ -234,7 +237,7 @@ impl RunStore {
             own.runs = manifest.runs;
         };
         let set = self.switch(change, publish).await?;
-        // A damaged file of the same run was replaced.
+        // The install may have replaced a damaged file of the same SSTable.
         for run in set.runs() {
             self.damage_list.note_repaired(&run.meta().file_name(false));
             self.damage_list.note_repaired(&run.meta().file_name(true));

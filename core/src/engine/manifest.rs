@@ -1,16 +1,19 @@
-//! The manifest lists the runs of a store and their applied mark. The file CURRENT names the current manifest.
+//! The manifest lists the SSTables of a store and their applied mark. The file CURRENT names the
+//! current manifest.
 //!
 //! ```text
-//!   runs written, fsynced -> manifest-N written, fsynced -> directory fsynced -> CURRENT.new fsynced, renamed to CURRENT
+//!   SSTables written, fsynced -> manifest-N written, fsynced -> directory fsynced -> CURRENT.new fsynced, renamed to CURRENT
 //!   -> directory fsynced -> only then are files removed that manifest N does not name
 //! ```
 //! Always true:
-//! * wherever a crash comes, CURRENT names the old or the new manifest, and all its runs are durable;
-//! * CURRENT has generation and checksum of its manifest, so that a leftover file of the same generation is not taken
-//!   for it;
-//! * a generation is never used twice.
+//! * after a crash at any point, CURRENT names the old or the new manifest, and all of its SSTables
+//!   are durable;
+//! * CURRENT holds the generation and checksum of its manifest, so a leftover file of the same
+//!   generation is not mistaken for it;
+//! * a generation is never reused.
 //!
-//! Elsewhere: the switch itself (`run_store`), every byte ([runs.md](../../../docs/formats/runs.md)).
+//! Elsewhere: the switch itself (`run_store`), the byte layout
+//! ([runs.md](../../../docs/formats/runs.md)).
 
 use bytes::Bytes;
 
@@ -35,21 +38,21 @@ const NONE: u32 = u32::MAX;
 pub enum StoreKind {
     /// Rows of a group, for every engine.
     Rows = 1,
-    /// The table of places.
+    /// The location index.
     Places = 2,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Manifest {
     pub kind: StoreKind,
-    /// Rises with every switch.
+    /// Increases with every switch.
     pub generation: u64,
-    /// Number of the next run.
+    /// The number of the next SSTable.
     pub next_run: u64,
     pub applied: Option<Bytes>,
     /// See the module `digest`.
     pub digest: u128,
-    /// For the table of places: its `PlaceLedger`.
+    /// For the location index: its `PlaceLedger`.
     pub extra: Bytes,
     /// Newest first.
     pub runs: Vec<RunMeta>,
@@ -68,7 +71,7 @@ impl Manifest {
         }
     }
 
-    /// Name of the file of a generation, or of its twin.
+    /// The file name of a generation, or of its mirror copy.
     pub fn file_name(generation: u64, twin: bool) -> String {
         format!(
             "manifest-{generation:016x}{}",
@@ -116,13 +119,13 @@ impl Manifest {
         Bytes::from(out)
     }
 
-    /// `file`: the name for errors.
+    /// `file` is the name to use in errors.
     pub fn decode(file: &str, bytes: &Bytes) -> Result<Manifest, EngineError> {
         check(file, bytes, MANIFEST_MAGIC, 56)?;
         let kind = match bytes[16] {
             1 => StoreKind::Rows,
             2 => StoreKind::Places,
-            other => return Err(damaged(file, format!("store of kind {other}"))),
+            other => return Err(damaged(file, format!("unknown store kind {other}"))),
         };
         let mut digest = [0; 16];
         digest.copy_from_slice(&bytes[40..56]);
@@ -152,7 +155,7 @@ impl Manifest {
             }
             (reader.at == bytes.len()).then_some((extra, applied, runs))
         };
-        let (extra, applied, runs) = rest().ok_or_else(|| damaged(file, "its parts do not fit"))?;
+        let (extra, applied, runs) = rest().ok_or_else(|| damaged(file, "its field lengths do not match the file length"))?;
         Ok(Manifest {
             kind,
             generation: u64_at(bytes, 24),
@@ -165,13 +168,13 @@ impl Manifest {
     }
 }
 
-/// Checks magic, checksum and format, with which both files begin.
+/// Checks the magic number, checksum and format version at the start of both files.
 fn check(file: &str, bytes: &[u8], magic: &[u8; 8], at_least: usize) -> Result<(), EngineError> {
     if bytes.len() < at_least {
-        return Err(damaged(file, format!("only {} bytes long", bytes.len())));
+        return Err(damaged(file, format!("truncated to {} bytes", bytes.len())));
     }
     if &bytes[..8] != magic || crc32c(&bytes[12..]) != u32_at(bytes, 8) {
-        return Err(damaged(file, "checksum differs"));
+        return Err(damaged(file, "checksum mismatch"));
     }
     match u32_at(bytes, 12) {
         FORMAT => Ok(()),
@@ -207,7 +210,7 @@ impl Reader<'_> {
         self.take(8).map(|bytes| u64_at(&bytes, 0))
     }
 
-    /// A length and so many bytes; `Some(None)` for an absent part.
+    /// Reads a length-prefixed part. Returns `Some(None)` for an absent part.
     fn part(&mut self) -> Option<Option<Bytes>> {
         match self.u32()? {
             NONE => Some(None),
@@ -245,11 +248,11 @@ impl Current {
         Bytes::from(out)
     }
 
-    /// `file`: the name for errors.
+    /// `file` is the name to use in errors.
     pub fn decode(file: &str, bytes: &[u8]) -> Result<Current, EngineError> {
         check(file, bytes, CURRENT_MAGIC, CURRENT_LEN)?;
         if bytes.len() != CURRENT_LEN {
-            return Err(damaged(file, format!("{} bytes long", bytes.len())));
+            return Err(damaged(file, format!("unexpected length of {} bytes", bytes.len())));
         }
         Ok(Current {
             generation: u64_at(bytes, 16),
@@ -285,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn manifest_reads_back_and_every_flipped_bit_is_noticed() {
+    fn manifest_round_trips_and_every_flipped_bit_is_detected() {
         for manifest in [manifest(), Manifest::empty(StoreKind::Rows)] {
             let bytes = manifest.encode();
             assert_eq!(Manifest::decode("m", &bytes).unwrap(), manifest);
@@ -311,9 +314,9 @@ mod tests {
         }
     }
 
-    /// A store of a later version is left alone, with an error that says so. It is not called damaged.
+    /// A store written by a later version is left untouched and reported as newer, not as damaged.
     #[test]
-    fn later_format_is_named() {
+    fn newer_format_is_reported_as_such() {
         let mut bytes = manifest().encode().to_vec();
         bytes[12] = 2;
         let crc = crc32c(&bytes[12..]);

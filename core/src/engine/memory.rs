@@ -1,7 +1,8 @@
-//! The engine that keeps all rows in memory. A checkpoint is one full run in the native format, so `native` and
-//! `memory` open each other's files.
+//! The engine that keeps all rows in memory. A checkpoint is one full SSTable in the native format,
+//! so `native` and `memory` can open each other's files.
 //!
-//! What is always true of `native` holds here, too. But a checkpoint writes all rows, and opening reads them all.
+//! The invariants of `native` also hold here, but a checkpoint writes all rows and opening reads
+//! them all.
 
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ pub struct Memory(Arc<Inner>);
 struct Inner {
     store: Arc<RunStore>,
     state: RwLock<State>,
-    /// One checkpoint or install at a time; holds the newest moment that is durable.
+    /// Serializes checkpoints and installs. Holds the number of the newest durable checkpoint.
     covered: tokio::sync::Mutex<u64>,
 }
 
@@ -47,7 +48,8 @@ struct State {
     changed: usize,
 }
 
-/// Loads all rows of a set. Unlike `native`, this engine cannot serve the other rows when a run is damaged.
+/// Loads all rows of a set. Unlike `native`, this engine cannot serve the remaining rows when an
+/// SSTable is damaged.
 fn load(set: &RunSet) -> Result<State, EngineError> {
     let manifest = set.manifest();
     let mut state = State {
@@ -212,7 +214,8 @@ impl Engine for Memory {
         self.0.state.read().digest
     }
 
-    /// A checkpoint frees no memory here. The bytes changed since the last one tell when the next is due.
+    /// A checkpoint frees no memory here. The bytes changed since the last one determine when the
+    /// next is due.
     fn overlay_bytes(&self) -> usize {
         self.0.state.read().changed
     }

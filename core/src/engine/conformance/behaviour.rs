@@ -1,4 +1,4 @@
-//! Behaviour for callers: a sorted map with atomic batches, consistent views and checkpoints.
+//! Behavior visible to callers: a sorted map with atomic batches, consistent views and checkpoints.
 
 use std::sync::Arc;
 
@@ -10,8 +10,9 @@ use crate::engine::incoming::IncomingCheckpoint;
 use crate::engine::{block, digest};
 use crate::env::sim::{self, Fault, OpKind};
 
-/// A row may lie in the overlay, in a frozen one or in any run. The newest change counts, also if it is a delete.
-fn newest_change_wins_wherever_older_ones_lie<S: Subject>() {
+/// A row may be in the memtable, in a frozen memtable or in any SSTable. The newest change wins,
+/// even if it is a delete.
+fn newest_change_wins_across_all_layers<S: Subject>() {
     sim::run(1, async {
         let disk = new_disk();
         let engine: S = open(&disk, false).await;
@@ -43,7 +44,7 @@ fn newest_change_wins_wherever_older_ones_lie<S: Subject>() {
     });
 }
 
-/// If a batch changes one key several times, the last change counts, also for the digest.
+/// If a batch changes one key several times, the last change wins, in the digest as well.
 fn batch_is_applied_in_order<S: Subject>() {
     sim::run(1, async {
         let engine: S = open(&new_disk(), false).await;
@@ -81,7 +82,7 @@ fn batch_is_visible_whole_or_not_at_all<S: Subject>() {
     let done = Arc::new(std::sync::atomic::AtomicBool::new(false));
     #[allow(
         clippy::disallowed_methods,
-        reason = "threads that really run at once are the point"
+        reason = "this test needs real parallelism"
     )]
     std::thread::scope(|scope| {
         let (engine, done) = (&engine, &done);
@@ -105,7 +106,7 @@ fn batch_is_visible_whole_or_not_at_all<S: Subject>() {
     });
 }
 
-/// A page that is being listed, or a snapshot that is being sent, does not change under its reader.
+/// A page being listed or a snapshot being sent does not change while it is read.
 fn view_does_not_change_while_the_engine_is_written_to<S: Subject>() {
     sim::run(1, async {
         let (engine, mut model): (S, _) = (open(&new_disk(), false).await, Model::new());
@@ -127,7 +128,7 @@ fn view_does_not_change_while_the_engine_is_written_to<S: Subject>() {
     });
 }
 
-/// A run whose index needs several blocks is searched and scanned like a small one.
+/// An SSTable whose index spans several blocks is searched and scanned like a small one.
 fn large_run_with_many_index_blocks_is_searched<S: Subject>() {
     sim::run(1, async {
         let (disk, mut model) = (new_disk(), Model::new());
@@ -167,8 +168,8 @@ fn large_run_with_many_index_blocks_is_searched<S: Subject>() {
     });
 }
 
-/// Bounds are "from" included, "to" excluded, and an empty "to" is the end.
-fn scan_keeps_to_its_bounds<S: Subject>() {
+/// "from" is inclusive, "to" is exclusive, and an empty "to" means no upper bound.
+fn scan_respects_its_bounds<S: Subject>() {
     sim::run(1, async {
         let (engine, mut model): (S, _) = (open(&new_disk(), false).await, Model::new());
         fill(&engine, &mut model, 0, 700);
@@ -195,8 +196,9 @@ fn scan_keeps_to_its_bounds<S: Subject>() {
     });
 }
 
-/// After a restart the engine has its newest checkpoint: rows, mark and digest of that moment, nothing later.
-fn checkpoint_is_what_a_restart_finds<S: Subject>() {
+/// After a restart the engine has the rows, mark and digest of its newest checkpoint, and nothing
+/// later.
+fn restart_recovers_the_newest_checkpoint<S: Subject>() {
     sim::run(1, async {
         let (disk, mut model) = (new_disk(), Model::new());
         for round in 0..5 {
@@ -220,7 +222,7 @@ fn checkpoint_is_what_a_restart_finds<S: Subject>() {
 
 /// openraft reads a snapshot's mark when it requests the snapshot. Entries applied while the checkpoint is written
 /// are not in it.
-fn moment_of_a_checkpoint_is_its_call<S: Subject>() {
+fn checkpoint_captures_the_state_at_the_time_of_the_call<S: Subject>() {
     sim::run(1, async {
         let disk = new_disk();
         let engine: S = open(&disk, false).await;
@@ -246,8 +248,9 @@ fn moment_of_a_checkpoint_is_its_call<S: Subject>() {
     });
 }
 
-/// The places must be durable first. If they cannot be, there is no checkpoint, and nothing is lost.
-fn checkpoint_waits_for_what_must_come_before<S: Subject>() {
+/// The location index must be durable first. If that fails, no checkpoint is taken and nothing is
+/// lost.
+fn checkpoint_waits_for_its_prerequisite<S: Subject>() {
     sim::run(1, async {
         let disk = new_disk();
         let engine: S = open(&disk, false).await;
@@ -357,7 +360,7 @@ fn installed_checkpoint_replaces_everything<S: Subject>() {
         assert_eq!(
             late.await.unwrap().digest,
             info.digest,
-            "a moment before the install must not come back"
+            "a checkpoint started before the install must not restore the old state"
         );
         assert_eq!(target.digest(), digest::recompute(&target).unwrap());
         fill(&target, &mut model, 2000, 100);
@@ -369,7 +372,7 @@ fn installed_checkpoint_replaces_everything<S: Subject>() {
     });
 }
 
-/// A checkpoint that arrives damaged is refused.
+/// A checkpoint that arrives corrupt is rejected.
 fn damaged_checkpoint_is_not_installed<S: Subject>() {
     sim::run(1, async {
         let disk = new_disk();
@@ -447,7 +450,8 @@ pub async fn install<S: Subject>(
     );
 }
 
-/// A caller that knows the old rows may pass the change of the digest. It must equal the one that the engine computes.
+/// A caller that knows the old rows may pass the digest delta. It must equal the one that the
+/// engine computes.
 fn digest_may_come_with_the_batch<S: Subject>() {
     sim::run(1, async {
         let engine: S = open(&new_disk(), false).await;
@@ -468,7 +472,7 @@ fn digest_may_come_with_the_batch<S: Subject>() {
     });
 }
 
-/// The same calls write the same files, byte for byte. So a simulation that fails once fails again.
+/// The same calls write byte-identical files, so a failing simulation is reproducible.
 fn same_seed_gives_the_same_disk<S: Subject>() {
     let world = |seed| {
         sim::run_traced(seed, async {
@@ -510,7 +514,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 0..60)
 }
 
-/// After any operations an engine is a sorted map, and has its last checkpoint when it is opened again.
+/// After any sequence of operations an engine behaves like a sorted map, and it reopens at its last
+/// checkpoint.
 fn engine_is_a_sorted_map_with_checkpoints<S: Subject>() {
     let config = ProptestConfig {
         cases: 96,
@@ -560,15 +565,15 @@ fn engine_is_a_sorted_map_with_checkpoints<S: Subject>() {
 }
 
 on_every_engine![
-    newest_change_wins_wherever_older_ones_lie,
+    newest_change_wins_across_all_layers,
     batch_is_applied_in_order,
     batch_is_visible_whole_or_not_at_all,
     view_does_not_change_while_the_engine_is_written_to,
     large_run_with_many_index_blocks_is_searched,
-    scan_keeps_to_its_bounds,
-    checkpoint_is_what_a_restart_finds,
-    moment_of_a_checkpoint_is_its_call,
-    checkpoint_waits_for_what_must_come_before,
+    scan_respects_its_bounds,
+    restart_recovers_the_newest_checkpoint,
+    checkpoint_captures_the_state_at_the_time_of_the_call,
+    checkpoint_waits_for_its_prerequisite,
     failed_checkpoint_loses_nothing,
     installed_checkpoint_replaces_everything,
     damaged_checkpoint_is_not_installed,

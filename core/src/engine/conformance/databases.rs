@@ -1,9 +1,9 @@
-//! The database that a start finds may be current, one checkpoint late, half loaded, of another store, or damaged.
-//! The rows are always those of the newest checkpoint.
+//! At startup the database may be current, one checkpoint behind, partly loaded, from another
+//! store, or corrupt. The rows are always those of the newest checkpoint.
 
 #![allow(
     clippy::disallowed_methods,
-    reason = "the databases lie on the real disk"
+    reason = "the databases are stored on the real disk"
 )]
 
 use std::path::Path;
@@ -34,7 +34,8 @@ fn copy(from: &Path, to: &Path, names: &mut Vec<PathBuf>) -> io::Result<()> {
     Ok(())
 }
 
-/// The files as a kill leaves them. The copy is repeated if the database's own threads change files meanwhile.
+/// Copies the files as a kill would leave them. Retries if the database's own threads change files
+/// during the copy.
 fn copied(dir: &Path) -> PathBuf {
     loop {
         let (once, twice) = (new_database_dir(), new_database_dir());
@@ -49,7 +50,7 @@ fn copied(dir: &Path) -> PathBuf {
 }
 
 /// A start after a checkpoint uses the database as it is; no row is read or written.
-fn database_that_fits_is_taken_as_it_is<D: Database>() {
+fn current_database_is_reused<D: Database>() {
     sim::run(1, async {
         let (disk, dir, mut model) = (new_disk(), new_database_dir(), Model::new());
         for round in 0..4 {
@@ -63,7 +64,7 @@ fn database_that_fits_is_taken_as_it_is<D: Database>() {
             assert_eq!(
                 engine.overlay_bytes(),
                 0,
-                "it let go of what is in the database"
+                "rows that are in the database were dropped from the memtable"
             );
             put(&engine, "later", "lost without the log");
         }
@@ -73,9 +74,10 @@ fn database_that_fits_is_taken_as_it_is<D: Database>() {
     });
 }
 
-/// A kill between manifest and database: only the newest run is loaded, deletes included. If runs that the database
-/// names were merged, all rows are loaded again.
-fn late_database_gets_only_the_newest_run<D: Database>() {
+/// After a kill between the manifest update and the database update, only the newest SSTable is
+/// loaded, including deletes. If the SSTables that the database references have been merged, all
+/// rows are reloaded.
+fn stale_database_loads_only_the_newest_sstable<D: Database>() {
     sim::run(1, async {
         let (disk, dir, mut model) = (new_disk(), new_database_dir(), Model::new());
         let engine = open_at::<D>(&disk, &dir).await;
@@ -106,8 +108,9 @@ fn late_database_gets_only_the_newest_run<D: Database>() {
     });
 }
 
-/// Runs were merged after the database recorded their names. The next checkpoint first records the merged ones.
-fn merged_runs_do_not_make_a_database_late<D: Database>() {
+/// SSTables were merged after the database recorded their names. The next checkpoint first records
+/// the merged ones.
+fn merged_sstables_do_not_make_a_database_stale<D: Database>() {
     sim::run(1, async {
         let (disk, dir, mut model) = (new_disk(), new_database_dir(), Model::new());
         let engine = open_at::<D>(&disk, &dir).await;
@@ -160,7 +163,8 @@ fn foreign_database_is_loaded_again<D: Database>() {
     });
 }
 
-/// The database's files are removed, cut or overwritten, one after the other. Reads return the right rows or an error.
+/// Each of the database's files is removed, truncated or overwritten in turn. Reads return the
+/// correct rows or an error.
 fn damaged_database_is_loaded_again_or_fails<D: Database>() {
     sim::run(1, async {
         let (disk, dir, mut model) = (new_disk(), new_database_dir(), Model::new());
@@ -245,7 +249,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 0..40)
 }
 
-/// Whatever database a start finds, the rows are those of the newest checkpoint, and views do not change.
+/// Whichever database is found at startup, the rows are those of the newest checkpoint, and views
+/// do not change.
 fn rows_never_depend_on_the_database_found<D: Database>() {
     let config = ProptestConfig {
         cases: 24,
@@ -301,7 +306,8 @@ fn rows_never_depend_on_the_database_found<D: Database>() {
     });
 }
 
-/// Engines take turns on one store and find databases that others have left. Mark, digest and rows stay right.
+/// Engines take turns on one store and find databases left by the others. Mark, digest and rows
+/// stay correct.
 fn engines_take_turns<D: Database>() {
     async fn turn(engine: impl Engine, model: &mut Model, round: u32) {
         same(&engine, model);
@@ -344,9 +350,9 @@ macro_rules! on_every_database {
 }
 
 on_every_database![
-    database_that_fits_is_taken_as_it_is,
-    late_database_gets_only_the_newest_run,
-    merged_runs_do_not_make_a_database_late,
+    current_database_is_reused,
+    stale_database_loads_only_the_newest_sstable,
+    merged_sstables_do_not_make_a_database_stale,
     foreign_database_is_loaded_again,
     damaged_database_is_loaded_again_or_fails,
     engines_take_turns,

@@ -1,10 +1,12 @@
-//! After crashes and damage: the old checkpoint or the new one, and errors that name the damaged files.
+//! Crash and corruption tests: an engine recovers the old or the new checkpoint, and errors name
+//! the damaged files.
 
 use super::*;
 use crate::engine::digest;
 use crate::env::sim::{self, Choice, Fault, OpKind};
 
-/// The checkpoints that the disk may hold from an operation on, after the call before it had returned.
+/// The checkpoints that the disk may hold from operation `from_op` onward, given the calls that
+/// have returned by then.
 struct Promise {
     from_op: u64,
     states: Vec<(Option<Bytes>, Model)>,
@@ -129,7 +131,8 @@ fn crash_anywhere_leaves_the_old_checkpoint_or_the_new_one<S: Subject>() {
     }
 }
 
-/// Seed 8004099: the process dies between the two copies of CURRENT, and again while it starts. Then the newer copy rots.
+/// Seed 8004099: the process dies between writing the two copies of CURRENT, and again during
+/// startup. Then the newer copy is corrupted.
 fn one_copy_of_current_is_enough_after_two_crashes<S: Subject>() {
     let disk = new_disk();
     let promises = sim::run(7, workload::<S>(&disk, true));
@@ -155,8 +158,9 @@ fn one_copy_of_current_is_enough_after_two_crashes<S: Subject>() {
     assert!(tried > 100, "{tried}");
 }
 
-/// Power fails, or the process dies, at every operation of installing another member's checkpoint. Afterwards there
-/// is the whole old state or the whole new one, and the new one once the call has returned.
+/// Power fails, or the process dies, at every operation of installing another replica's checkpoint.
+/// Afterward the engine has the complete old state or the complete new one, and always the new one
+/// once the call has returned.
 fn crash_anywhere_in_an_install_leaves_the_old_state_or_the_new_one<S: Subject>() {
     for twins in [false, true] {
         let (disk, source_disk) = (new_disk(), new_disk());
@@ -184,7 +188,7 @@ fn crash_anywhere_in_an_install_leaves_the_old_state_or_the_new_one<S: Subject>(
         };
         let mut seen = std::collections::BTreeSet::new();
         let mut judge = |after: SimDisk, promised: &Promise, context: String| {
-            // As at a start: a received checkpoint that was not installed is deleted.
+            // As at startup, delete a received checkpoint that was not installed.
             let on = after.env().disk;
             for left in on.list(ARRIVALS.as_ref()).unwrap_or_default() {
                 on.remove(&left.path).unwrap();
@@ -218,13 +222,13 @@ fn crash_anywhere_in_an_install_leaves_the_old_state_or_the_new_one<S: Subject>(
 
 /// After a process kill the last renames may be in the page cache only. Power fails at every operation of the next
 /// open: the store has a promised checkpoint, none of its files is missing, and no old name has replaced a newer one.
-fn a_power_cut_in_the_open_after_a_kill_loses_no_checkpoint<S: Subject>() {
+fn power_cut_while_opening_after_a_kill_loses_no_checkpoint<S: Subject>() {
     for twins in [false, true] {
         let disk = new_disk();
         let promises = sim::run(7, workload::<S>(&disk, twins));
         let history = disk.history();
         let mut seen = std::collections::BTreeSet::new();
-        // A rename becomes durable by the sync that follows.
+        // A rename becomes durable with the next directory sync.
         let renamed = history.iter().filter(|op| op.kind == OpKind::SyncDir);
         for op in renamed.map(|op| op.number) {
             let promised = promises.iter().rfind(|promise| promise.from_op <= op);
@@ -248,7 +252,7 @@ fn a_power_cut_in_the_open_after_a_kill_loses_no_checkpoint<S: Subject>() {
     }
 }
 
-/// A store with two runs, closed.
+/// Creates a store with two SSTables and closes it.
 async fn two_runs<S: Subject>(disk: &SimDisk, twins: bool) -> Model {
     let (engine, mut model): (S, _) = (open(disk, twins).await, Model::new());
     fill(&engine, &mut model, 0, 150);
@@ -265,7 +269,7 @@ fn files(disk: &SimDisk, part: &str) -> Vec<(PathBuf, u64)> {
         .collect()
 }
 
-/// Reads everything. Wrong rows fail the test. `None`: a read reported damage.
+/// Reads everything and fails the test on a wrong row. Returns `None` if a read reported damage.
 async fn read_all<S: Subject>(
     disk: &SimDisk,
     twins: bool,
@@ -300,7 +304,7 @@ async fn read_all<S: Subject>(
                 break;
             }
             None => {
-                assert!(expected.next().is_none(), "rows are missing without a word");
+                assert!(expected.next().is_none(), "rows are missing, but no error was returned");
                 break;
             }
         }
@@ -309,8 +313,9 @@ async fn read_all<S: Subject>(
     Ok(whole.then_some(engine))
 }
 
-/// One bit flips somewhere in a store without twins: reads return the right rows, or an error that names the file.
-fn flipped_bit_without_a_twin_is_an_answer_not_a_row<S: Subject>() {
+/// One bit flips in a store without mirror copies. Reads return the correct rows or an error that
+/// names the file.
+fn flipped_bit_without_a_mirror_never_returns_a_wrong_row<S: Subject>() {
     sim::run(1, async {
         let disk = new_disk();
         let model = two_runs::<S>(&disk, false).await;
@@ -324,7 +329,7 @@ fn flipped_bit_without_a_twin_is_an_answer_not_a_row<S: Subject>() {
                     Err(error) => {
                         assert!(error.to_string().contains(name), "{name} {byte}: {error}")
                     }
-                    Ok(Some(_)) => assert!(name.ends_with(".run"), "{name} {byte}: nobody noticed"),
+                    Ok(Some(_)) => assert!(name.ends_with(".run"), "{name} {byte}: not detected"),
                     Ok(None) => {
                         // A scrub finds the same damage as the reads.
                         let (engine, mut position) = (
@@ -345,8 +350,9 @@ fn flipped_bit_without_a_twin_is_an_answer_not_a_row<S: Subject>() {
     });
 }
 
-/// With twins one damaged copy costs nothing: every read works, the damage is reported, and the repair removes it.
-fn flipped_bit_with_a_twin_is_served_and_healed<S: Subject>() {
+/// With mirror copies, one damaged copy is harmless: every read succeeds, the damage is reported,
+/// and repair removes it.
+fn flipped_bit_with_a_mirror_is_masked_and_repaired<S: Subject>() {
     sim::run(1, async {
         let disk = new_disk();
         let model = two_runs::<S>(&disk, true).await;
@@ -359,7 +365,7 @@ fn flipped_bit_with_a_twin_is_served_and_healed<S: Subject>() {
                 let engine = read_all::<S>(&bad, true, &model)
                     .await
                     .unwrap()
-                    .expect("the twin has it");
+                    .expect("the mirror copy is intact");
                 let mut position = Default::default();
                 while engine.scrub_next(&mut position).is_some() {}
                 engine.repair().await.unwrap();
@@ -382,9 +388,9 @@ fn flipped_bit_with_a_twin_is_served_and_healed<S: Subject>() {
     });
 }
 
-/// Both copies are damaged. In different blocks: each block still has one intact copy. In the same block: an error that
-/// names the file.
-fn two_damaged_twins_repair_each_other_unless_the_same_block_is_hit<S: Subject>() {
+/// Both copies are damaged. If in different blocks, each block still has one intact copy. If in the
+/// same block, the error names the file.
+fn damaged_copies_repair_each_other_unless_the_same_block_is_hit<S: Subject>() {
     sim::run(1, async {
         let disk = new_disk();
         let model = two_runs::<S>(&disk, true).await;
@@ -414,7 +420,7 @@ fn two_damaged_twins_repair_each_other_unless_the_same_block_is_hit<S: Subject>(
     });
 }
 
-/// A second fsync would not save the name that the first one has lost.
+/// Repeating a failed directory fsync would not recover the entry that it lost.
 fn store_whose_directory_failed_to_sync_is_durable_at_the_next_attempt<S: Subject>() {
     sim::run(1, async {
         let disk = new_disk();
@@ -426,7 +432,7 @@ fn store_whose_directory_failed_to_sync_is_durable_at_the_next_attempt<S: Subjec
     });
 }
 
-/// A missing file is damage, never an empty store. With a twin it is written again.
+/// A missing file is damage, never an empty store. If it has a mirror copy, it is restored.
 fn missing_file_is_damage_or_repaired<S: Subject>() {
     sim::run(1, async {
         for twins in [false, true] {
@@ -440,10 +446,11 @@ fn missing_file_is_damage_or_repaired<S: Subject>() {
                     Ok(None) => assert!(!twins),
                     Err(error) => assert!(!twins && error.is_damage(), "{error}"),
                     Ok(Some(engine)) => {
-                        assert!(twins, "{path:?} is missing and nobody noticed");
+                        assert!(twins, "{path:?} is missing but that was not detected");
                         engine.repair().await.unwrap();
                         drop(engine);
-                        // The repair began another generation; the runs are the same files again.
+                        // The repair started a new generation; the SSTables are the same files as
+                        // before.
                         assert_eq!(bad.files().len(), disk.files().len());
                         let again = read_all::<S>(&bad, twins, &model)
                             .await
@@ -463,7 +470,7 @@ fn lost_directory_is_not_a_new_store<S: Subject>() {
         let mut options = options(&new_disk(), false);
         options.if_missing = IfMissing::Fail;
         assert!(S::open(options).await.is_err_and(|error| error.is_damage()));
-        // Runs without CURRENT are a lost store, also where a new store is allowed.
+        // SSTables without CURRENT mean a lost store, even if creating a new store is allowed.
         let disk = new_disk();
         two_runs::<S>(&disk, true).await;
         for (path, _) in files(&disk, "CURRENT") {
@@ -478,8 +485,8 @@ fn lost_directory_is_not_a_new_store<S: Subject>() {
     });
 }
 
-/// A store of one voter becomes one of three, and the other way round: twins are added and removed.
-fn twins_can_be_switched_on_and_off<S: Subject>() {
+/// A group grows from one voter to three and shrinks again, so mirror copies are removed and added.
+fn mirror_copies_can_be_switched_on_and_off<S: Subject>() {
     sim::run(1, async {
         let disk = new_disk();
         let model = two_runs::<S>(&disk, false).await;
@@ -495,8 +502,9 @@ fn twins_can_be_switched_on_and_off<S: Subject>() {
     });
 }
 
-/// A disk that returns the bytes of another place, or none: the same errors as for damaged bytes.
-fn misdirected_and_failing_reads_are_noticed<S: Subject>() {
+/// A disk that returns bytes from the wrong offset, or fails the read, causes the same errors as
+/// corrupt bytes.
+fn misdirected_and_failing_reads_are_detected<S: Subject>() {
     sim::run(1, async {
         for (fault, twins) in [
             (Fault::Misdirect(8192), true),
@@ -533,13 +541,13 @@ on_every_engine![
     crash_anywhere_leaves_the_old_checkpoint_or_the_new_one,
     one_copy_of_current_is_enough_after_two_crashes,
     crash_anywhere_in_an_install_leaves_the_old_state_or_the_new_one,
-    a_power_cut_in_the_open_after_a_kill_loses_no_checkpoint,
-    flipped_bit_without_a_twin_is_an_answer_not_a_row,
-    flipped_bit_with_a_twin_is_served_and_healed,
-    two_damaged_twins_repair_each_other_unless_the_same_block_is_hit,
+    power_cut_while_opening_after_a_kill_loses_no_checkpoint,
+    flipped_bit_without_a_mirror_never_returns_a_wrong_row,
+    flipped_bit_with_a_mirror_is_masked_and_repaired,
+    damaged_copies_repair_each_other_unless_the_same_block_is_hit,
     missing_file_is_damage_or_repaired,
     lost_directory_is_not_a_new_store,
     store_whose_directory_failed_to_sync_is_durable_at_the_next_attempt,
-    twins_can_be_switched_on_and_off,
-    misdirected_and_failing_reads_are_noticed,
+    mirror_copies_can_be_switched_on_and_off,
+    misdirected_and_failing_reads_are_detected,
 ];

@@ -1,8 +1,9 @@
-//! Tests of what every engine promises. They run on each engine, on the simulated disk.
+//! Conformance tests for the guarantees of every engine. They run on each engine, on the simulated
+//! disk.
 //!
-//! `behaviour`: what callers see. `faults`: crashes and damage. `databases`: databases that a start finds late,
-//! damaged or of another store. (The simulated disk holds no databases, so in the other tests each open creates one
-//! from the runs.)
+//! `behaviour`: what callers see. `faults`: crashes and damage. `databases`: databases that are
+//! stale, damaged or from another store at startup. (The simulated disk holds no databases, so in
+//! the other tests each open builds one from the SSTables.)
 
 #![allow(clippy::unwrap_used)]
 
@@ -37,7 +38,7 @@ pub trait Subject: Engine + Clone + Sized {
 
 impl Subject for Native {
     fn open(options: StoreOptions) -> BoxFuture<'static, Result<Native, EngineError>> {
-        // Merges run when a test asks for them.
+        // Merges run only when a test requests them.
         Native::open(options, OverlayBudget::new(64 << 20), Merger::new(0)).boxed()
     }
     fn store(&self) -> &Arc<RunStore> {
@@ -90,7 +91,7 @@ impl<D: Database> Subject for DatabaseEngine<D> {
 
 pub type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 pub const DIR: &str = "/data/g1";
-/// Where other members' checkpoints arrive.
+/// The directory that receives checkpoints from other replicas.
 pub const ARRIVALS: &str = "/data/in";
 
 pub fn options(disk: &SimDisk, twins: bool) -> StoreOptions {
@@ -139,7 +140,7 @@ pub fn range(view: &dyn View, from: &[u8], to: &[u8]) -> Model {
     let rows: Vec<_> = view.scan(from, to).map(|row| row.unwrap()).collect();
     assert!(
         rows.windows(2).all(|two| two[0].0 < two[1].0),
-        "a scan gives each key once, in order"
+        "a scan returns each key once, sorted"
     );
     rows.into_iter()
         .map(|(key, row)| (key.to_vec(), row.to_vec()))
@@ -153,7 +154,7 @@ pub fn same(view: &dyn View, model: &Model) {
     }
 }
 
-/// Many rows of every size around a block's, so that runs have several blocks.
+/// Writes many rows of varying size, so that SSTables have several blocks.
 pub fn fill(engine: &dyn Engine, model: &mut Model, from: u32, count: u32) {
     for n in from..from + count {
         let key = format!("key/{:06}", n.wrapping_mul(7919) % 1_000_000).into_bytes();
@@ -170,7 +171,7 @@ pub async fn merge<S: Subject>(engine: &S) {
     while engine.store().merge_once(0).await.unwrap() {}
 }
 
-/// Makes a test on each engine of each function named.
+/// Generates a test for each listed function on each engine.
 macro_rules! on_every_engine {
     ($($test:ident),* $(,)?) => {
         mod on_native {
