@@ -1,4 +1,4 @@
-//! Prints answers to standard output, as text or JSON. Everything else goes to standard error.
+//! Prints results to standard output, as text or JSON. Everything else goes to standard error.
 
 use std::io::{IsTerminal, Write};
 
@@ -12,7 +12,7 @@ pub struct Output {
 }
 
 impl Output {
-    /// Prints `text` for people, or `json`, in one line, for programs.
+    /// Prints `text` for people, or `json` on a single line for programs.
     pub fn answer(
         &self,
         text: impl FnOnce() -> String,
@@ -26,7 +26,7 @@ impl Output {
         print(&line)
     }
 
-    /// Prints a failure that does not end the command to standard error.
+    /// Prints a non-fatal failure to standard error.
     pub fn warn(&self, failure: &Failure) {
         if self.json {
             eprintln!("{}", failure.json());
@@ -35,7 +35,7 @@ impl Output {
         }
     }
 
-    /// Tells something that is probably not what was meant, with the command that would be, on standard error.
+    /// Points out a likely mistake on standard error, and suggests the command to run instead.
     pub fn hint(&self, what: &str, instead: &str) {
         if self.json {
             let hint = serde_json::json!({ "hint": { "message": what, "instead": instead } });
@@ -59,7 +59,7 @@ impl Output {
     }
 }
 
-/// Control characters are shown, not sent to the terminal: names may hold any.
+/// Escapes control characters, which names may contain, so that they do not affect the terminal.
 pub fn visible(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for c in text.chars() {
@@ -71,7 +71,7 @@ pub fn visible(text: &str) -> String {
     shown
 }
 
-/// Ends the command quietly when the reader is gone (`| head`).
+/// Ends the command quietly if the reader has closed the pipe (`| head`).
 pub fn print(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     let newline = if text.is_empty() || text.ends_with('\n') {

@@ -1,6 +1,6 @@
 //! Expands `~` in every flag that takes a path. A shell expands `--flag ~/x`, but not `--flag=~/x`.
 //!
-//! Elsewhere: the rules, and the server's settings (`config::home`).
+//! Elsewhere: the expansion rules, and expansion in server settings (`config::home`).
 
 use std::any::TypeId;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! `minikv policy`: what users may do.
+//! `minikv policy`: manages user permissions.
 
 use std::io::Read;
 use std::net::IpAddr;
@@ -115,7 +115,7 @@ struct Explain {
     place: Place,
 }
 
-/// The bytes of a file, or of standard input.
+/// Reads a file, or standard input if the path is `-`.
 pub fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     let read = match path.as_os_str() == "-" {

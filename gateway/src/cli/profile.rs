@@ -1,4 +1,4 @@
-//! The files of the AWS tools: `~/.aws/credentials` and `~/.aws/config`.
+//! Reads AWS profiles from `~/.aws/credentials` and `~/.aws/config`.
 //!
 //! ```text
 //!   [default]                       [profile minio]          in `config`; `[minio]` in `credentials`
@@ -20,7 +20,7 @@ use crate::object::text::Syntax;
 pub struct Profile {
     name: String,
     values: BTreeMap<String, String>,
-    /// Files that have something of it.
+    /// The files that contain settings for this profile.
     found_in: Vec<PathBuf>,
 }
 
@@ -31,7 +31,7 @@ impl Profile {
             name: name.to_owned(),
             ..Profile::default()
         };
-        // What is in `credentials` counts, as with the AWS tools.
+        // `credentials` takes precedence, as in the AWS tools.
         for (variable, file) in [
             ("AWS_CONFIG_FILE", "config"),
             ("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
@@ -73,10 +73,10 @@ impl Profile {
         else {
             let name = &self.name;
             return Err(if self.exists() {
-                // Roles, single sign-on, other programs: the AWS tools turn each of them into keys.
+                // The AWS tools can export keys for roles, single sign-on and credential processes.
                 Failure::new(
                     Exit::Denied,
-                    format!("profile {name} of the AWS tools has no keys"),
+                    format!("AWS profile {name} has no access keys"),
                 )
                 .fix(format!(
                     "eval \"$(aws configure export-credentials --profile {name} --format env)\""
@@ -84,7 +84,7 @@ impl Profile {
             } else {
                 Failure::new(
                     Exit::Denied,
-                    format!("the AWS tools have no profile {name}"),
+                    format!("AWS profile {name} does not exist"),
                 )
                 .fix(format!("aws configure --profile {name}"))
             });
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_is_read_as_the_aws_tools_read_it() {
+    fn profile_is_parsed_like_the_aws_tools_do() {
         let dir = tempfile::tempdir().unwrap();
         let aws = dir.path().join(".aws");
         std::fs::create_dir(&aws).unwrap();
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_is_the_same_from_notepad_and_powershell() {
+    fn profile_saved_by_notepad_or_powershell_is_accepted() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("credentials");
         let environment =

@@ -6,10 +6,10 @@
 //!   standard input        parts as they arrive; one PUT if it ends before 16 MiB
 //! ```
 //! Always true:
-//! * the server checks a CRC64NVME of every byte before it stores anything;
-//! * a failed upload is aborted and leaves nothing;
-//! * the answer says what was stored where, with the command that was probably meant: after `put backup.tgz </dev/null`, and
-//!   after `put BUCKET FILE` without a key.
+//! * the server verifies a CRC64NVME of all the data before it stores anything;
+//! * a failed upload is aborted and leaves nothing behind;
+//! * the output says what was stored where. After `put backup.tgz </dev/null`, or `put BUCKET FILE`
+//!   without a key, it also suggests the command that was probably meant.
 
 use std::fs::File;
 use std::io::{IsTerminal, Read};
@@ -71,7 +71,7 @@ pub struct PutArgs {
 fn time_to_live(text: &str) -> Result<String, String> {
     let ttl = parse_ttl(text).map_err(|refused| refused.message)?;
     ttl.map(|_| text.to_owned())
-        .ok_or_else(|| "without --ttl it stays".to_owned())
+        .ok_or_else(|| "omit --ttl to store an object that does not expire".to_owned())
 }
 
 struct Put<'a> {
@@ -79,7 +79,7 @@ struct Put<'a> {
     bucket: &'a str,
     key: &'a str,
     args: &'a PutArgs,
-    /// The HTTP port and the time, if the object has a time to live: S3 knows of none.
+    /// The HTTP port client and the TTL, if the object has one. The S3 API does not support TTLs.
     lasting: Option<(Client, &'a str)>,
     bar: ProgressBar,
 }
@@ -146,7 +146,7 @@ pub async fn run(args: PutArgs, output: Output) -> Result<(), Failure> {
     )?;
     if size == 0 && args.file.is_none() {
         output.hint(
-            &format!("no file was named, and standard input is empty: {bucket}/{key} has 0 bytes"),
+            &format!("no file was specified and standard input is empty, so {bucket}/{key} has 0 bytes"),
             &format!("minikv put {} FILE", args.object),
         );
     }
@@ -197,7 +197,7 @@ impl Put<'_> {
         }
         if self.lasting.is_some() {
             let what = format!(
-                "standard input has more than {} MiB, and --ttl needs a file for that",
+                "standard input exceeds {} MiB; with --ttl, larger objects must be read from a file",
                 MIN_PART >> 20
             );
             return Err(Failure::new(Exit::Usage, what)
@@ -237,13 +237,13 @@ impl Put<'_> {
         Ok((total.load(std::sync::atomic::Ordering::Relaxed), etag))
     }
 
-    /// Any doubt counts as no.
+    /// Returns false on any error.
     async fn is_bucket(&self, name: &str) -> bool {
         let call = Call::new(Method::HEAD).bucket(name).once();
         self.client.send(call).await.is_ok()
     }
 
-    /// Returns the ETag: of an object with a time to live its revision.
+    /// Returns the ETag, or the revision if the object has a TTL.
     async fn whole(&self, content: Content) -> Result<String, Failure> {
         let call = match &self.lasting {
             Some((_, ttl)) => Call::new(Method::PUT)
@@ -284,11 +284,11 @@ impl Put<'_> {
             .map(|answer| answer.text_of("UploadId").to_owned())
             .unwrap_or_default();
         if id.is_empty() {
-            return Err(Failure::new(Exit::Failure, "the server gave no upload id"));
+            return Err(Failure::new(Exit::Failure, "the server did not return an upload ID"));
         }
         let done = self.send_parts(&id, parts, parallel).await;
         if done.is_err() {
-            // The first failure is reported. The server aborts old uploads by itself.
+            // Report the original failure. The server aborts stale uploads automatically.
             let _ = self
                 .client
                 .send(self.call(Method::DELETE).query("uploadId", &id))
@@ -330,7 +330,7 @@ impl Put<'_> {
             .header("content-type", "application/xml")
             .content(Content::Bytes(Bytes::from(list)), None);
         let answer = self.client.send_xml(self.conditions(complete)).await?;
-        // S3 may answer 200 with an error in the body.
+        // S3 may respond with 200 and an error in the body.
         match answer.text_of("ETag") {
             "" => Err(Failure::new(
                 Exit::Failure,
@@ -362,7 +362,7 @@ impl Put<'_> {
                     return Err(failure.fix(format!("minikv bucket create {}", self.bucket)));
                 }
                 match self.client.send(Call::new(Method::PUT).bucket("kv")).await {
-                    // Another client has made it meanwhile.
+                    // Another client may have created it in the meantime.
                     Err(failure) if failure.exit != Exit::Precondition => Err(failure),
                     _ => self.client.send(call).await,
                 }

@@ -132,7 +132,7 @@ pub async fn run(args: QuotaArgs, output: Output) -> Result<(), Failure> {
                 || is_over(quota.limit_objects, quota.objects)
             {
                 output.hint(
-                    "more than that is stored already: nothing can be written before enough is deleted",
+                    "usage already exceeds this quota: writes will fail until enough data is deleted",
                     "minikv usage",
                 );
             }
@@ -184,7 +184,7 @@ fn parse_size(text: &str) -> Result<u64, String> {
     let number = lower.strip_suffix(unit).unwrap_or(&lower).trim_end();
     let number: Option<u64> = number.parse().ok();
     let bytes = number.and_then(|number| number.checked_mul(factor));
-    bytes.ok_or_else(|| "a whole number with a unit: 1048576, 500GB or 10TiB".to_owned())
+    bytes.ok_or_else(|| "expected a whole number with an optional unit, such as 1048576, 500GB or 10TiB".to_owned())
 }
 
 #[cfg(test)]
@@ -193,7 +193,7 @@ mod tests {
     use super::parse_size;
 
     #[test]
-    fn sizes_have_the_units_that_people_write() {
+    fn sizes_accept_decimal_and_binary_units() {
         for (text, bytes) in [
             ("0", 0),
             ("1048576", 1 << 20),

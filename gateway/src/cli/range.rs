@@ -1,4 +1,5 @@
-//! `minikv range`: keys in order with their revisions, and with their values if they are wanted. Names are those of `minikv ls`.
+//! `minikv range`: lists keys in sorted order with their revisions and, optionally, their values.
+//! Names are resolved as in `minikv ls`.
 
 use clap::Args;
 use http::Method;
@@ -94,9 +95,9 @@ fn line(item: &Item, output: Output) -> String {
     let revision = item.revision.as_deref().unwrap_or_default();
     let size = item.size.unwrap_or_default();
     let value = match (&item.value, &item.value64) {
-        // In one line, and without effect on the terminal.
+        // Escape the value so that it stays on one line and cannot affect the terminal.
         (Some(text), _) => format!("  {}", text.escape_debug()),
-        (None, Some(_)) => "  (no text; --json shows it in base64)".to_owned(),
+        (None, Some(_)) => "  (binary; --json shows it in base64)".to_owned(),
         (None, None) => String::new(),
     };
     format!("{revision}  {size:>12}  {}{value}\n", visible(&item.key))
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_stays_in_its_line() {
+    fn value_is_escaped_to_a_single_line() {
         let item = Item {
             revision: Some("00000000002a1000".to_owned()),
             present: None,

@@ -1,4 +1,4 @@
-//! `minikv rebalance`: shows what is uneven in a cluster, and moves it when the operator agrees.
+//! `minikv rebalance`: shows the moves that would balance a cluster, and runs them once confirmed.
 
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub async fn run(args: RebalanceArgs, output: Output) -> Result<(), Failure> {
     if plan.moves.is_empty() && plan.leaders.is_empty() {
         let nothing = || {
             format!(
-                "{}nothing to move: every node has its share\n",
+                "{}nothing to move: the cluster is balanced\n",
                 silent(&plan)
             )
         };
@@ -66,26 +66,26 @@ fn is_asked(output: Output) -> bool {
 }
 
 fn agrees(plan: &Rebalance) -> Result<bool, Failure> {
-    let failed = |cause| Failure::io("cannot ask", &cause);
+    let failed = |cause| Failure::io("cannot prompt for confirmation", &cause);
     let mut asked = std::io::stderr().lock();
-    write!(asked, "{}Do this? [y/N] ", text(plan)).map_err(failed)?;
+    write!(asked, "{}Continue? [y/N] ", text(plan)).map_err(failed)?;
     asked.flush().map_err(failed)?;
     let mut said = String::new();
     std::io::stdin().read_line(&mut said).map_err(failed)?;
     Ok(["y", "yes"].contains(&said.trim().to_lowercase().as_str()))
 }
 
-/// Until every group lies where it is to lie.
+/// Waits until every group is on its assigned nodes.
 async fn wait_for_groups(target: &TargetArgs, output: Output) -> Result<(), Failure> {
     let bar = output.progress_bar(0);
     if let Ok(style) =
-        ProgressStyle::with_template("{pos} of {len} groups in their place {wide_bar}")
+        ProgressStyle::with_template("{pos} of {len} groups settled {wide_bar}")
     {
         bar.set_style(style);
     }
     loop {
         let groups = status(target).await?.groups;
-        // The node that answers knows only of the groups that it holds.
+        // The responding node only knows about the groups that it has replicas of.
         let known = groups.iter().filter(|group| !group.members.is_empty());
         let (settled, all) = known.fold((0, 0), |(settled, all), group| {
             (settled + u64::from(group.settled), all + 1)
@@ -101,7 +101,7 @@ async fn wait_for_groups(target: &TargetArgs, output: Output) -> Result<(), Fail
 }
 
 fn silent(plan: &Rebalance) -> String {
-    let line = |node: &u64| format!("node {node} does not answer, and is left out\n");
+    let line = |node: &u64| format!("node {node} is not responding and was excluded\n");
     plan.silent.iter().map(line).collect()
 }
 
@@ -114,14 +114,14 @@ fn text(plan: &Rebalance) -> String {
     for one in &plan.moves {
         let (from, to) = (nodes(&one.from), nodes(&one.to));
         text.push_str(&format!(
-            "group {}: from nodes {from} to nodes {to}\n",
+            "group {}: move from nodes {from} to nodes {to}\n",
             one.group
         ));
     }
     for one in &plan.leaders {
         let (group, from, to) = (one.group, one.from, one.to);
         text.push_str(&format!(
-            "group {group}: led by node {to} instead of {from}\n"
+            "group {group}: transfer leadership from node {from} to node {to}\n"
         ));
     }
     text

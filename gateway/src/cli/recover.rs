@@ -1,6 +1,7 @@
-//! `minikv recover`: shows what a damaged group has lost, and gives it up so that the group serves again.
+//! `minikv recover`: shows what a damaged group has lost, and accepts the loss so that the group
+//! can serve requests again.
 //!
-//! It works on the data directory, so it also helps when the server does not start.
+//! It operates directly on the data directory, so it also works when the server cannot start.
 
 use std::path::PathBuf;
 
@@ -69,14 +70,14 @@ fn failure(error: &RecoverError, data_dir: &std::path::Path) -> Failure {
     let failed = |exit| Failure::new(exit, chain(error));
     match error {
         RecoverError::NoStore { .. } => {
-            failed(Exit::NotFound).fix("name the server's data directory: --data-dir DIR")
+            failed(Exit::NotFound).fix("specify the server's data directory with --data-dir DIR")
         }
         RecoverError::NoGroup { .. } => failed(Exit::NotFound),
         RecoverError::HasPeers { .. } => failed(Exit::Precondition),
         RecoverError::Start(StartError::InUse { dir }) => {
             let pid =
                 holder::of(data_dir).map_or_else(String::new, |pid| format!(" (process {pid})"));
-            let what = format!("{dir} is served by a running minikv{pid}");
+            let what = format!("{dir} is in use by a running minikv server{pid}");
             Failure::new(Exit::Precondition, what).fix("stop the server, then run this again")
         }
         RecoverError::Start(_) | RecoverError::NothingLeft { .. } | RecoverError::Failed { .. } => {
@@ -85,17 +86,18 @@ fn failure(error: &RecoverError, data_dir: &std::path::Path) -> Failure {
     }
 }
 
-/// Giving up entries does not repair rows.
+/// Discarding log entries does not repair damaged rows.
 fn state_is_damaged(recovery: &Recovery) -> Failure {
     let what = format!(
-        "nothing was changed: in the state of {}, every copy is damaged of {}",
+        "nothing was changed: the state of {} has files with no intact copy: {}",
         recovery.group,
         recovery.damaged_files.join(", ")
     );
     Failure::new(Exit::Failure, what).fix("restore the data directory from a backup")
 }
 
-/// The lost segments, each group's loss, and what to do next. `group`: the one that was asked for.
+/// Reports the lost segments, each group's loss, and what to do next. `group` is the value of
+/// `--group`.
 fn report(all: &[Recovery], group: Option<u16>) -> String {
     let segments = all.iter().take(1).flat_map(|one| &one.lost_segments);
     let mut report: String = segments.map(|line| format!("{line}\n")).collect();
@@ -115,16 +117,16 @@ fn report(all: &[Recovery], group: Option<u16>) -> String {
 
 fn text(recovery: &Recovery) -> String {
     let mut text = match &recovery.trouble {
-        None => format!("{}: nothing to give up, it serves\n", recovery.group),
+        None => format!("{}: healthy, nothing to recover\n", recovery.group),
         Some(why) => format!("{}: {why}\n", recovery.group),
     };
     let (goes, intro) = match recovery.accepted {
-        true => ("is gone", "These are gone:"),
-        false => ("would go", "These would go:"),
+        true => ("were discarded", "Discarded:"),
+        false => ("would be discarded", "Would be discarded:"),
     };
     if !recovery.lost.is_empty() {
         text.push_str(&format!(
-            "{} entries behind entry {} are lost or were decided on what is lost. {intro}\n",
+            "{} entries after entry {} are lost or depend on lost entries. {intro}\n",
             recovery.lost.len(),
             recovery.kept
         ));
@@ -134,11 +136,11 @@ fn text(recovery: &Recovery) -> String {
         text.push_str(&format!("  entry {}: {what}\n", entry.index));
     }
     if recovery.trouble.is_some() && recovery.lost.is_empty() {
-        text.push_str(&format!("No entry that is known of {goes}.\n"));
+        text.push_str(&format!("No known entries {goes}.\n"));
     }
     if recovery.more_may_be_lost {
         text.push_str(&format!(
-            "Entries up to {} are kept. More requests may have been acknowledged and lost without a trace here.\n",
+            "Entries up to {} are kept. Later requests may have been acknowledged and lost without leaving a record here.\n",
             recovery.kept
         ));
     }
@@ -149,7 +151,7 @@ fn text(recovery: &Recovery) -> String {
     }
     if recovery.accepted {
         text.push_str(&format!(
-            "{} can serve again, in incarnation {}.\n",
+            "{} can serve requests again (incarnation {}).\n",
             recovery.group, recovery.incarnation
         ));
     }

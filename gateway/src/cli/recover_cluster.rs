@@ -1,6 +1,8 @@
-//! `minikv cluster recover`: goes on with the nodes that are left, after a majority was lost for good.
+//! `minikv cluster recover`: continues with the surviving nodes after the permanent loss of a
+//! majority.
 //!
-//! Always true: nothing is given up that the operator has not seen: the server refuses if the cluster changed since.
+//! Always true: only a loss that the operator has seen is accepted. The server rejects the request
+//! if the cluster has changed since then.
 
 use std::io::{IsTerminal, Write};
 
@@ -71,15 +73,14 @@ fn list(nodes: &[u64], between: &str) -> String {
     nodes.join(between)
 }
 
-/// Has the operator type the numbers: a habit of saying yes must not be enough.
+/// Requires the operator to type the node IDs, so that a habitual "yes" is not enough.
 fn agrees(plan: &Recovery) -> Result<bool, Failure> {
-    let failed = |cause| Failure::io("cannot ask", &cause);
+    let failed = |cause| Failure::io("cannot prompt for confirmation", &cause);
     let lost = list(&plan.lost, ",");
     let mut asked = std::io::stderr().lock();
     write!(
         asked,
-        "{}\nAre these nodes switched off, and will they stay off? If they run anywhere, there are two stores from now on.\nType \
-         {lost} to give them up: ",
+        "{}\nAre these nodes powered off, and will they stay off? If they are running anywhere, the store will split into two.\nType {lost} to remove them permanently: ",
         text(plan)
     )
     .map_err(failed)?;
@@ -92,32 +93,31 @@ fn agrees(plan: &Recovery) -> Result<bool, Failure> {
 
 fn text(plan: &Recovery) -> String {
     let mut text = format!(
-        "Given up for ever:  {}\nGoing on:           {}\n\nWhat only the lost nodes had is gone. What is left has every write up to:\n",
+        "Nodes to remove permanently:  {}\nSurviving nodes:              {}\n\nData stored only on the lost nodes is gone. The surviving nodes have every write up to:\n",
         list(&plan.lost, ", "),
         list(&plan.survivors, ", ")
     );
     for one in &plan.groups {
         let until = one.complete_until_ms.map(rfc3339);
-        let until = until.unwrap_or_else(|| "(not known)".to_owned());
+        let until = until.unwrap_or_else(|| "(unknown)".to_owned());
         text.push_str(&format!("  group {:<3} {until}", one.group));
         if one.missing_contents > 0 {
             text.push_str(&format!(
-                "; {} large contents had not been copied here",
+                "; the data of {} large objects had not been copied here",
                 one.missing_contents
             ));
         }
         text.push('\n');
     }
     text.push_str(
-        "A later time would mean a later write: a group without new writes has lost nothing.\n",
+        "Each time is that of the last surviving write. A group with no later writes has lost nothing.\n",
     );
     text
 }
 
 fn done_text(done: &Recovery) -> String {
     format!(
-        "The store goes on with nodes {}. Nodes {} are refused for ever.\nPut new ones in their places: `minikv cluster token` prints \
-         the command; add --replace {}\n",
+        "The cluster continues with nodes {}. Nodes {} can never rejoin.\nTo replace them, run the command that `minikv cluster token` prints and add --replace {}\n",
         list(&done.survivors, ", "),
         list(&done.lost, ", "),
         done.lost.first().copied().unwrap_or_default()
@@ -130,7 +130,7 @@ mod tests {
     use crate::http::recover::Group;
 
     #[test]
-    fn an_operator_reads_what_would_be_lost() {
+    fn recovery_plan_shows_what_would_be_lost() {
         let group = |group, complete_until_ms, missing_contents| Group {
             group,
             node: 1,
@@ -145,8 +145,8 @@ mod tests {
             groups: vec![group(0, Some(1_767_225_600_000), 0), group(1, None, 2)],
         };
         let text = text(&plan);
-        assert!(text.contains("Given up for ever:  2, 3"), "{text}");
+        assert!(text.contains("Nodes to remove permanently:  2, 3"), "{text}");
         assert!(text.contains("group 0   2026-01-01T00:00:00"), "{text}");
-        assert!(text.contains("2 large contents"), "{text}");
+        assert!(text.contains("2 large objects"), "{text}");
     }
 }

@@ -1,4 +1,4 @@
-//! `minikv replication`: how far the copies of buckets in other stores are.
+//! `minikv replication`: shows the progress of bucket replication to other stores.
 
 use clap::{Args, Subcommand};
 use http::Method;
@@ -59,7 +59,7 @@ pub async fn run(args: ReplicationArgs, output: Output) -> Result<(), Failure> {
             let call = call.part(&bucket).part("resync");
             let begun: Begun = ask(&target, call).await?;
             output.answer(
-                || format!("{bucket} is looked at from its first key on; minikv replication status shows how far it is"),
+                || format!("started a full resync of {bucket}; run `minikv replication status` to see the progress"),
                 || json!(begun),
             )
         }
@@ -73,13 +73,13 @@ fn waiting(link: &LinkLine) -> String {
     }
 }
 
-/// In words.
+/// Describes the link's errors and resync progress.
 fn state(link: &LinkLine) -> String {
     let mut notes = Vec::new();
     notes.extend(link.error.clone());
     if let Some(last) = link.failures.last() {
         notes.push(format!(
-            "{} versions were refused, the last one {}: {}; minikv replication resync {} tries them again",
+            "{} versions were rejected, most recently {}: {}; run `minikv replication resync {}` to retry them",
             link.failed, last.key, last.error, link.bucket
         ));
     }
@@ -87,17 +87,17 @@ fn state(link: &LinkLine) -> String {
     notes.join("; ")
 }
 
-/// `None`: it has ended.
+/// Returns `None` if the resync has finished.
 fn walk(resync: &Resync) -> Option<String> {
     let Resync { keys, sent, .. } = resync;
     let why = resync
         .error
         .as_ref()
-        .map(|error| format!(", waits: {error}"));
+        .map(|error| format!(", blocked by: {error}"));
     let goes_on = resync.ended_ms == 0;
     goes_on.then(|| {
         format!(
-            "existing objects: {keys} keys looked at, {sent} versions sent{}",
+            "existing objects: {keys} keys scanned, {sent} versions sent{}",
             why.unwrap_or_default()
         )
     })

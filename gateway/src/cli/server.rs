@@ -1,4 +1,4 @@
-//! `minikv server`: starts a server. Every setting on the first level of the config file is a flag.
+//! `minikv server`: starts a server. Every top-level setting of the config file is also a flag.
 
 use std::path::PathBuf;
 
@@ -43,7 +43,7 @@ pub struct ServerArgs {
     anonymous: bool,
 }
 
-/// `minikv server`, which can be started like `minio server`, too.
+/// `minikv server`, which also accepts the arguments of `minio server`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ServerCommand {
     /// Data directory; same as --data-dir
@@ -82,7 +82,7 @@ impl From<ServerArgs> for ServerCommand {
     }
 }
 
-/// Flags derived from the settings, which have their names, help and defaults.
+/// Flags generated from the settings, which supply their names, help texts and defaults.
 #[derive(Clone, Debug, Default)]
 struct SettingFlags(Vec<(&'static str, String)>);
 
@@ -105,7 +105,7 @@ fn pasted_value(value: &str) -> Result<String, &'static str> {
         server.get_arguments().any(is_named)
     });
     if is_flag {
-        return Err("the value is missing: this is the next flag");
+        return Err("the value is missing: found another flag instead");
     }
     Ok(value.to_owned())
 }
@@ -127,7 +127,7 @@ impl Args for SettingFlags {
                 setting.summary(),
                 setting.variables().join(", ")
             );
-            // `--data-dir "$DIR"` without the variable must not mean some other directory.
+            // `--data-dir "$DIR"` with the variable unset must not fall back to another directory.
             let value: ValueParser = match setting.path {
                 "data-dir" => NonEmptyStringValueParser::new().into(),
                 path if PASTED.contains(&path) => ValueParser::new(pasted_value),
@@ -139,13 +139,13 @@ impl Args for SettingFlags {
                 .action(ArgAction::Set)
                 .allow_hyphen_values(PASTED.contains(&setting.path))
                 .value_parser(value);
-            // As MinIO names them.
+            // MinIO's names for these flags.
             arg = match setting.path {
                 "s3-addr" => arg.visible_alias("address"),
                 "http-addr" => arg.visible_alias("console-address"),
                 _ => arg,
             };
-            // `--demo` alone means yes.
+            // `--demo` without a value means true.
             arg = if matches!(setting.default, Some(toml::Value::Boolean(_))) {
                 arg.num_args(0..=1)
                     .require_equals(true)
@@ -218,7 +218,7 @@ pub fn run(command: ServerCommand, output: Output) -> Result<(), Failure> {
         .build()
         .map_err(|cause| Failure::io("cannot start", &cause))?;
     let served = runtime.block_on(serve::run(loaded, ready, Box::new(read)));
-    // A stalled disk must not keep the process from ending.
+    // A stalled disk must not keep the process from exiting.
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));
     served.map_err(|error| {
         let exit = match &error {

@@ -1,4 +1,4 @@
-//! `minikv site`: other stores, to which buckets may be replicated.
+//! `minikv site`: manages the remote stores that buckets can be replicated to.
 
 use std::path::PathBuf;
 
@@ -79,7 +79,8 @@ enum What {
     },
 }
 
-/// The server that learns of a site. Its keys are in the data directory, or in the environment: the flags for them mean the site.
+/// The server to add the site to. Its keys come from the data directory or the environment, because
+/// the key flags refer to the site.
 #[derive(Args, Debug)]
 struct Own {
     /// Address of this server's HTTP port, such as http://127.0.0.1:9001 [env: MINIKV_HTTP_ENDPOINT]
@@ -123,7 +124,7 @@ pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
             let done: Value = ask(&target, call).await?;
             let word = done["done"].as_str().unwrap_or("defined").to_owned();
             output.answer(
-                || format!("{word} site {name}; rules name a bucket there as arn:minikv:replication::{name}:BUCKET\ntenants that may use it: {users}"),
+                || format!("{word} site {name}; refer to its buckets in rules as arn:minikv:replication::{name}:BUCKET\nallowed tenants: {users}"),
                 || done,
             )
         }
@@ -144,7 +145,7 @@ pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
         What::Test { name, target } => {
             let call = call(Method::POST, &name).part("test");
             let done: Value = ask(&target, call.once()).await?;
-            output.answer(|| format!("{name} takes the access key"), || done)
+            output.answer(|| format!("{name} accepts the access key"), || done)
         }
         What::Delete {
             name,

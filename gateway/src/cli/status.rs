@@ -35,9 +35,9 @@ pub async fn run(args: StatusArgs, output: Output) -> Result<(), Failure> {
     let unreadable = |cause: serde_json::Error| {
         Failure::new(
             Exit::Failure,
-            format!("the server's status cannot be read: {cause}"),
+            format!("cannot parse the server's status: {cause}"),
         )
-        .fix("use the minikv of the server's version")
+        .fix("use a minikv client of the same version as the server")
     };
     let json: serde_json::Value = serde_json::from_slice(&answer).map_err(unreadable)?;
     let status: Status = serde_json::from_slice(&answer).map_err(unreadable)?;
@@ -62,7 +62,7 @@ fn text(status: &Status) -> String {
         let room = if status.room {
             ""
         } else {
-            ", NO ROOM for new objects"
+            ", NO SPACE for new objects"
         };
         text.push_str(&format!(
             "disk   {} free of {}{room}\n",
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failing_job_is_a_line_of_the_status() {
+    fn status_shows_a_failing_job() {
         let status = serde_json::json!({
             "version": "1", "node": "1", "boot": 1, "uptime_seconds": 1, "ready": true, "checks": [], "room": true,
             "log_bytes": 0, "log_live_bytes": 0, "replayed_entries": 0, "damage": [], "groups": [],

@@ -1,4 +1,4 @@
-//! Finds the server that a client command talks to, and the keys for it.
+//! Resolves the server that a client command connects to, and the keys to use.
 //!
 //! ```text
 //!   --endpoint, --access-key, --secret-key, --ca-cert, --data-dir
@@ -6,8 +6,8 @@
 //!     > the file that the server keeps in its data directory  > http://127.0.0.1:9000
 //! ```
 //! Always true:
-//! * access key and secret key come from the same place;
-//! * the keys know their place, so that the error "denied" can name it.
+//! * the access key and the secret key come from the same source;
+//! * the keys record their source, so that an access denied error can name it.
 
 use std::path::PathBuf;
 
@@ -19,7 +19,7 @@ use super::exit::{Exit, Failure};
 use crate::config::{Environment, Secret, sources};
 use crate::serve::credentials::{self, CredentialsFile};
 
-/// The region that most clients have when none is set.
+/// The region that most clients default to.
 const DEFAULT_REGION: &str = "us-east-1";
 /// Set on each flag, because `next_help_heading` would also apply to a command's own flags that follow.
 const HEADING: &str = "Server";
@@ -63,9 +63,9 @@ pub struct TargetArgs {
 pub struct Keys {
     pub access_key: String,
     pub secret_key: Secret,
-    /// Of temporary keys.
+    /// Set for temporary credentials.
     pub session_token: Option<Secret>,
-    /// For error messages.
+    /// Where the keys came from, for error messages.
     pub from: String,
 }
 
@@ -73,7 +73,7 @@ pub struct Keys {
 pub struct Target {
     pub s3: Endpoint,
     pub http: Endpoint,
-    /// The command line names a server elsewhere, and not its HTTP port.
+    /// The command line specifies a server on another host, but not its HTTP port.
     pub misses_http: bool,
     pub trust: Trust,
     /// `None` is an error only when a request must be signed.
@@ -87,15 +87,15 @@ pub struct Target {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Prefer {
     Environment,
-    /// For commands that print the settings of a data directory: `eval "$(minikv env)"` must not repeat what an earlier one
-    /// has set.
+    /// For commands that print the settings of a data directory: `eval "$(minikv env)"` must not
+    /// repeat values that an earlier run has set.
     DataDirectory,
-    /// For a command that talks to two servers, when the variables of the AWS tools name the other one.
+    /// For a command that connects to two servers, where the AWS variables refer to the other one.
     OwnEnvironment,
 }
 
 impl Prefer {
-    /// Whether a variable says something about this server.
+    /// Whether a variable applies to this server.
     fn reads(self, variable: &str) -> bool {
         self != Prefer::OwnEnvironment || !variable.starts_with("AWS_")
     }
@@ -114,7 +114,7 @@ impl Target {
                 &cause,
             )
         })?;
-        // `--data-dir` is a flag, and flags come first.
+        // `--data-dir` is a flag, and flags take precedence.
         let file_first = prefer == Prefer::DataDirectory || args.data_dir.is_some();
 
         let variable = |names: &[&str]| {
@@ -176,7 +176,7 @@ impl Target {
         })
     }
 
-    /// Another S3 store than ours.
+    /// A remote S3 store.
     pub fn other(
         endpoint: Endpoint,
         keys: Keys,
@@ -186,7 +186,8 @@ impl Target {
     ) -> Target {
         let ca_cert = ca_cert.map(PathBuf::from);
         let trust = Trust {
-            // Stores that signed their certificate themselves have no CA: then the file is the certificate.
+            // A store with a self-signed certificate has no CA, so the file may be the certificate
+            // itself.
             server_cert: ca_cert.clone(),
             ca_cert: ca_cert.or_else(|| environment.get("AWS_CA_BUNDLE").map(PathBuf::from)),
             own_ca: None,
@@ -202,13 +203,13 @@ impl Target {
         }
     }
 
-    /// The HTTP port, unless it is that of another server than the command line names.
+    /// The HTTP port. Fails if it belongs to a different server than the one on the command line.
     pub fn http(&self) -> Result<&Endpoint, Failure> {
         if !self.misses_http {
             return Ok(&self.http);
         }
         let s3 = &self.s3;
-        let what = format!("--endpoint names {s3}, and this command needs the HTTP port there");
+        let what = format!("--endpoint is {s3}, but this command also needs that server's HTTP port");
         let scheme = if s3.is_https() { "https" } else { "http" };
         let host = s3.host();
         let host = if host.contains(':') {
@@ -220,7 +221,7 @@ impl Target {
             .fix(format!("add --http-endpoint {scheme}://{host}:9001")))
     }
 
-    /// The CA that other clients need. `None` over plain http, and when the CAs of the machine are enough.
+    /// The CA that other clients need. `None` over plain HTTP, or if the system CAs are sufficient.
     pub fn ca_for_clients(&self) -> Option<String> {
         let ca = self.trust.own_ca.as_ref().or(self.trust.ca_cert.as_ref());
         let ca = ca.filter(|_| self.s3.is_https())?;
@@ -228,17 +229,17 @@ impl Target {
         Some(absolute.display().to_string())
     }
 
-    /// The error says how to get keys.
+    /// The error explains how to supply keys.
     pub fn keys(&self) -> Result<&Keys, Failure> {
         self.keys.as_ref().ok_or_else(|| {
             Failure::new(
                 Exit::Denied,
                 format!(
-                    "no credentials: none in flags or environment, and no {}",
+                    "no credentials: none found in flags or the environment, and {} does not exist",
                     credentials::path(&self.data_dir).display()
                 ),
             )
-            .fix("run this where the server was started, or name its directory: --data-dir DIR")
+            .fix("run this command where the server was started, or specify its data directory with --data-dir DIR")
         })
     }
 }
@@ -303,7 +304,7 @@ pub fn object_name(text: &str) -> Result<(String, String), Failure> {
     if bucket.is_empty() || key.is_empty() {
         return Err(Failure::new(
             Exit::Usage,
-            format!("`{text}` names no object; write BUCKET/KEY or KEY"),
+            format!("`{text}` is not an object name; use BUCKET/KEY or KEY"),
         ));
     }
     Ok((bucket.to_owned(), key.to_owned()))
@@ -329,9 +330,10 @@ mod tests {
         dir
     }
 
-    /// Flags, then environment, then the data directory; a directory given as a flag beats the environment.
+    /// Flags, then the environment, then the data directory. A directory passed as a flag overrides
+    /// the environment.
     #[test]
-    fn keys_come_from_the_nearest_place() {
+    fn keys_come_from_the_source_with_the_highest_precedence() {
         let dir = server_dir();
         let path = dir.path().to_str().unwrap();
         let aws = [("AWS_ACCESS_KEY_ID", "AWS"), ("AWS_SECRET_ACCESS_KEY", "s")];
@@ -372,7 +374,7 @@ mod tests {
         assert_eq!(target.trust.ca_cert.as_deref(), Some("/b.pem".as_ref()));
         assert!(
             target.trust.own_ca.is_some(),
-            "a bundle of the company does not hide the server's own CA"
+            "a corporate CA bundle must not hide the server's own CA"
         );
         let flag = TargetArgs {
             ca_cert: Some("/flag.pem".into()),
@@ -383,9 +385,9 @@ mod tests {
         assert_eq!(target.trust.own_ca, None);
     }
 
-    /// Otherwise a command for another server would change the one of this directory.
+    /// Otherwise a command meant for another server would modify the local one.
     #[test]
-    fn a_server_elsewhere_needs_its_http_port_named() {
+    fn remote_server_requires_an_explicit_http_endpoint() {
         let dir = server_dir();
         let environment = Environment::of(&[("MINIKV_DATA_DIR", dir.path().to_str().unwrap())]);
         let http = |endpoint: &str, http_endpoint: Option<&str>| {
@@ -405,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_keys_say_where_to_get_some() {
+    fn missing_keys_error_suggests_data_dir() {
         let args = TargetArgs {
             data_dir: Some("/nonexistent".into()),
             ..TargetArgs::default()
@@ -417,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn bare_key_lies_in_bucket_kv() {
+    fn bare_key_defaults_to_bucket_kv() {
         assert_eq!(object_name("hello").unwrap(), ("kv".into(), "hello".into()));
         assert_eq!(object_name("a/b/c").unwrap(), ("a".into(), "b/c".into()));
         assert_eq!(object_name("s3://a/b").unwrap(), ("a".into(), "b".into()));

@@ -1,4 +1,4 @@
-//! `minikv tenant`: tenants.
+//! `minikv tenant`: manages tenants.
 
 use clap::{Args, Subcommand};
 use http::Method;

@@ -1,4 +1,4 @@
-//! `minikv cluster token`: lets machines join, as nodes that store data or as gateways.
+//! `minikv cluster token`: manages the tokens that storage nodes and gateways join with.
 
 use clap::Args;
 use http::Method;
@@ -39,7 +39,7 @@ pub async fn run(args: TokenArgs, output: Output) -> Result<(), Failure> {
         let call = Call::new(Method::DELETE).path(&format!("{tokens}/{number}"));
         let done: serde_json::Value = ask(target, call).await?;
         let text =
-            format!("token {number} is revoked; gateways that joined with it stop within seconds");
+            format!("revoked token {number}; gateways that joined with it will stop within seconds");
         return output.answer(|| text, || done);
     }
     if args.list {
@@ -69,28 +69,28 @@ fn invitation(made: &Invitation) -> String {
         address,
     } = made;
     format!(
-        "On another machine, with an empty data directory (valid for 24 hours; who has the token can join):\n\n\
+        "Run this on another machine, with an empty data directory (valid for 24 hours; anyone with the token can join):\n\n\
          \x20 minikv server --join {token}@{address}\n\n\
-         Cluster {cluster}. With `--cluster {cluster}` a node never begins a new store on a disk that is empty or not mounted.\n"
+         Cluster {cluster}. With `--cluster {cluster}` a node never creates a new store on an empty or unmounted disk.\n"
     )
 }
 
 fn for_gateways(made: &Invitation) -> String {
     let Invitation { token, address, .. } = made;
     format!(
-        "On any machine, as often as you like:\n\n\
+        "Run this on any number of machines:\n\n\
          \x20 minikv server --role gateway --s3-addr :9000 --join {token}@{address}\n\n\
-         The token is valid until it is revoked (minikv cluster token --list). Who has it can read and write every object: keep it like \
+         The token is valid until it is revoked (minikv cluster token --list). Anyone with it can read and write every object: protect it like \
          the root credentials.\n"
     )
 }
 
 fn listed(list: &GatewayTokenList) -> String {
     let line = |token: &GatewayToken| {
-        format!("{}  made {}\n", token.number, dates::rfc3339(token.made_ms))
+        format!("{}  created {}\n", token.number, dates::rfc3339(token.made_ms))
     };
     match list.tokens.is_empty() {
-        true => "no token for gateways is valid\n".to_owned(),
+        true => "no valid gateway tokens\n".to_owned(),
         false => list.tokens.iter().map(line).collect(),
     }
 }

@@ -1,6 +1,7 @@
-//! `minikv txn` and `minikv batch`: write several keys, as a JSON document says.
+//! `minikv txn` and `minikv batch`: write multiple keys as described by a JSON document.
 //!
-//! Always true: the document is read however it was saved (`object::text`), and the server says what is wrong with it.
+//! Always true: the document is accepted in any common text encoding (`object::text`), and the
+//! server validates it.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -52,7 +53,7 @@ pub struct BatchArgs {
 }
 
 pub async fn txn(args: TxnArgs, output: Output) -> Result<(), Failure> {
-    // Sent once: the first try may have changed what the checks find.
+    // Never retried: the first attempt may have changed the result of the checks.
     let sent = send("/kv/v1/_txn", &args.file, &args.target, Call::once).await?;
     show(&sent, output)
 }
@@ -65,13 +66,13 @@ pub async fn batch(args: BatchArgs, output: Output) -> Result<(), Failure> {
         0 => Ok(()),
         _ => Err(Failure::new(
             Exit::Failure,
-            format!("{failed} of {all} writes failed; the others are done"),
+            format!("{failed} of {all} writes failed; the others were applied"),
         )),
     }
 }
 
 struct Sent {
-    /// What each write does, for people.
+    /// A description of each write, for text output.
     writes: Vec<String>,
     results: Vec<Outcome>,
 }
@@ -111,7 +112,8 @@ fn read(file: &Path) -> Result<String, Failure> {
     Ok(text.into_owned())
 }
 
-/// `put KEY` or `delete KEY` of each write. Nothing if the document is none; the server says why.
+/// Describes each write as `put KEY` or `delete KEY`. Empty if the document is invalid; the server
+/// reports why.
 fn writes_of(text: &str) -> Vec<String> {
     let document: Value = serde_json::from_str(text).unwrap_or_default();
     let writes = document["do"].as_array().into_iter().flatten();
@@ -128,7 +130,7 @@ impl Sent {
         failed.count()
     }
 
-    /// A line for each write: the revision that it made, or why it failed.
+    /// One line per write: the revision that it created, or why it failed.
     fn text(&self) -> String {
         let line = |(number, outcome): (usize, &Outcome)| {
             let write = self.writes.get(number).map_or("", String::as_str);
@@ -155,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_write_has_a_line_with_what_came_of_it() {
+    fn each_write_is_printed_with_its_result() {
         let writes = writes_of(r#"{"do": [{"put": "kv/a", "value": "1"}, {"delete": "kv/b\n"}]}"#);
         assert_eq!(writes, ["put kv/a", "delete kv/b\\n"]);
         let of = |revision: Option<&str>| Outcome {
@@ -170,9 +172,9 @@ mod tests {
         );
     }
 
-    /// Notepad begins a file with a byte-order mark, and ends its lines with two characters.
+    /// Notepad starts a file with a byte-order mark and ends lines with CRLF.
     #[test]
-    fn a_document_is_read_however_it_was_saved() {
+    fn document_is_read_in_any_common_encoding() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("keys.json");
         let text = "{\n\"do\": []\n}\n";

@@ -1,6 +1,8 @@
-//! `minikv verify`, `repair` and `compact`: upkeep of one node. The server does the work; these commands begin it and show how far it is.
+//! `minikv verify`, `repair` and `compact`: maintenance of one node. The server does the work;
+//! these commands start it and show its progress.
 //!
-//! Always true: an interrupted command stops nothing, and the same command again shows the same work.
+//! Always true: interrupting a command does not stop the task, and running the command again
+//! reattaches to it.
 
 use std::time::Duration;
 
@@ -95,7 +97,7 @@ pub async fn repair(args: RepairArgs, output: Output) -> Result<(), Failure> {
                 }
             }
             if done.more_damage > 0 {
-                fixes.push("minikv repair, again, for those that are not named");
+                fixes.push("run minikv repair again for the items that are not listed");
             }
             Err(Failure::new(Exit::Failure, what).fix(fixes.join("\n")))
         }
@@ -122,7 +124,7 @@ fn compacted(done: &Upkeep) -> String {
     }
 }
 
-/// Has the server begin the work, and waits for its end.
+/// Starts the task on the server and waits for it to finish.
 async fn finish(task: &str, target: &TargetArgs, output: Output) -> Result<Upkeep, Failure> {
     let target = Target::find(target, &Environment::of_process(), Prefer::Environment)?;
     let client = Client::admin(target)?;
@@ -161,13 +163,13 @@ fn ended(done: &Upkeep) -> Result<(), Failure> {
         None => Ok(()),
         Some(why) => Err(Failure::new(
             Exit::Failure,
-            format!("this is not finished: {why}"),
+            format!("the task did not finish: {why}"),
         )),
     }
 }
 
 fn inspected(done: &Upkeep) -> String {
-    let mut text = format!("{} objects compared with what is on the disk", done.objects);
+    let mut text = format!("{} objects checked against the disk", done.objects);
     if done.read_bytes > 0 {
         text.push_str(&format!(", {} read and checked", size(done.read_bytes)));
     }

@@ -1,4 +1,4 @@
-//! `minikv usage`: how much tenants and buckets store, and how much they may.
+//! `minikv usage`: shows the usage and quotas of tenants and buckets.
 
 use clap::Args;
 use http::Method;

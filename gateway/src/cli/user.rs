@@ -1,4 +1,4 @@
-//! `minikv user`: users of the directory, who come and go while the server runs.
+//! `minikv user`: manages the users stored in the directory, which can be changed at run time.
 
 use clap::{Args, Subcommand};
 use http::Method;
@@ -106,7 +106,7 @@ async fn create(
     };
     if request.policies.is_empty() {
         output.hint(
-            &format!("{name} has no policy, and may do nothing"),
+            &format!("{name} has no policy and therefore no permissions"),
             &format!("minikv policy attach readwrite --user {name}{of_tenant}"),
         );
     }

@@ -1,4 +1,4 @@
-//! A token, key or certificate that a flag names by its file, so that it is not seen in `ps`.
+//! Reads a token, key or certificate from a file, so that it does not appear in `ps` output.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use super::exit::{Exit, Failure};
 use crate::config::text_file;
 use crate::object::text::Syntax;
 
-/// The value, whatever editor saved it, without the spaces and line ends around it.
+/// Returns the value without surrounding whitespace, regardless of which editor saved it.
 pub fn read(path: &Path) -> Result<String, Failure> {
     let text = text_file::read(path, Syntax::Plain)
         .map_err(|cause| Failure::io(format!("cannot read {}", path.display()), &cause))?;
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_the_same_from_notepad_and_powershell() {
+    fn secret_saved_by_notepad_or_powershell_is_accepted() {
         let dir = tempfile::tempdir().unwrap();
         let saved = |bytes: &[u8]| {
             let path = dir.path().join("secret");

@@ -1,7 +1,8 @@
-//! `minikv watch`: keys that are there, and then what happens to them. Names are those of `minikv ls`.
+//! `minikv watch`: lists existing keys, then streams their changes. Names are resolved as in
+//! `minikv ls`.
 //!
-//! Always true: whatever breaks the connection, nothing that happened meanwhile is left out. If the server cannot promise that any more,
-//! the command fails.
+//! Always true: no change is missed when the connection breaks. If the server can no longer
+//! guarantee that, the command fails.
 
 use std::time::Duration;
 
@@ -21,9 +22,10 @@ use crate::http::kv::{Item, Items};
 use crate::kv::NOW;
 
 const PAGE: &str = "1000";
-/// Before it connects anew, or looks again for a bucket that is not there yet.
+/// Delay before reconnecting, or before checking again for a bucket that does not exist yet.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The server says something every 10 s. One whose machine is gone never closes the connection.
+/// Read timeout. The server sends a line every 10 s, but never closes the connection if its machine
+/// dies.
 const SILENCE: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
@@ -94,7 +96,7 @@ pub async fn run(args: WatchArgs, output: Output) -> Result<(), Failure> {
             }
             Err(failure) if progress.has_begun && failure.exit == Exit::Unavailable => {
                 if std::mem::take(&mut progress.is_connected) {
-                    output.hint(&failure.what, "wait: this command connects again by itself");
+                    output.hint(&failure.what, "wait for this command to reconnect automatically");
                 }
             }
             Err(failure) if failure.code.as_deref() == Some("TokenTooOld") => {
@@ -109,9 +111,10 @@ pub async fn run(args: WatchArgs, output: Output) -> Result<(), Failure> {
 
 #[derive(Default)]
 struct Progress {
-    /// To go on with. `None`: the keys that are there come first.
+    /// The token to resume from. `None` means that the existing keys are listed first.
     token: Option<String>,
-    /// The server has answered once. From then on the command waits for it.
+    /// The server has responded at least once. From then on, the command retries if it is
+    /// unavailable.
     has_begun: bool,
     is_connected: bool,
 }
@@ -125,7 +128,7 @@ impl Watched<'_> {
             .query("prefix", self.prefix)
     }
 
-    /// Returns when the server ends the answer.
+    /// Returns when the server ends the response.
     async fn go_on(&self, progress: &mut Progress) -> Result<(), Failure> {
         let after = match progress.token.take() {
             Some(token) => token,
@@ -137,7 +140,7 @@ impl Watched<'_> {
         self.follow(answer.into_body(), &mut progress.token).await
     }
 
-    /// Prints the keys that are there. Returns the token for what happens from now on.
+    /// Prints the existing keys. Returns the token for subsequent changes.
     async fn list(&self) -> Result<String, Failure> {
         let mut watch = None;
         let mut next: Option<String> = None;
@@ -156,8 +159,8 @@ impl Watched<'_> {
             }
         }
         watch.ok_or_else(|| {
-            let what = "the server cannot tell of changes at the moment";
-            Failure::new(Exit::Unavailable, what).fix("minikv watch --new says why")
+            let what = "the server cannot report changes at the moment";
+            Failure::new(Exit::Unavailable, what).fix("run minikv watch --new to see why")
         })
     }
 
@@ -184,10 +187,10 @@ impl Watched<'_> {
                 .map(serde_json::from_slice)
                 .collect::<Result<Vec<Line>, _>>();
             let lines = lines.map_err(|cause| {
-                Failure::new(Exit::Failure, format!("the answer cannot be read: {cause}"))
-                    .fix("use the minikv of the server's version")
+                Failure::new(Exit::Failure, format!("cannot parse the response: {cause}"))
+                    .fix("use a minikv client of the same version as the server")
             })?;
-            // The server tells the reason once more, to the next request.
+            // Skip error lines: the server reports the same error on the next request.
             let told: Vec<Line> = lines
                 .into_iter()
                 .filter(|line| line.error.is_none())
@@ -208,7 +211,7 @@ impl Watched<'_> {
     }
 }
 
-/// A key of a list, as if it had just been written.
+/// Presents a listed key as a put event.
 fn there(item: Item) -> Line {
     Line {
         kind: "put".to_owned(),
@@ -220,7 +223,7 @@ fn there(item: Item) -> Line {
 
 fn text(line: &Line, output: Output) -> String {
     match &line.key {
-        // Field by field in the order in which the server has them.
+        // Keeps the server's field order.
         _ if output.json => format!("{}\n", serde_json::to_string(line).unwrap_or_default()),
         Some(key) => {
             let revision = line.revision.as_deref().unwrap_or_default();
@@ -235,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_read_what_happened_and_programs_where_to_go_on() {
+    fn text_shows_changes_and_json_also_shows_tokens() {
         let put = Line {
             token: Some("T".to_owned()),
             ..there(Item {

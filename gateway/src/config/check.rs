@@ -1,4 +1,5 @@
-//! Refuses what must not be started: half credentials, guessable ones on addresses that others can reach, an open demo.
+//! Rejects invalid or unsafe configurations, such as incomplete credentials, weak credentials on a
+//! non-loopback address, or an exposed demo.
 
 use std::ops::RangeInclusive;
 
@@ -7,10 +8,10 @@ use super::users::is_access_key;
 use super::{Config, ListenAddr, Network, TlsMode};
 use crate::object::origin::is_address;
 
-/// For addresses that others can reach.
+/// Applies to non-loopback addresses.
 const MIN_SECRET_LEN: usize = 8;
 
-/// Secrets that everybody tries first.
+/// Secrets that attackers try first.
 const WELL_KNOWN: &[&str] = &[
     "minioadmin",
     "minio123",
@@ -144,7 +145,8 @@ pub fn startable(config: &Config) -> Result<(), ConfigError> {
     numbers(config)
 }
 
-/// `*`, or as browsers write it: scheme and host, perhaps a port, no path. One `*` may stand for a part of it.
+/// Accepts `*`, or an origin as browsers send it: scheme, host and optional port, without a path.
+/// It may contain one `*` wildcard.
 fn is_origin(text: &str) -> bool {
     let host = text.split_once("://").map(|(_, host)| host);
     let host = host.map(|host| host.strip_suffix('/').unwrap_or(host));
@@ -214,7 +216,7 @@ fn numbers(config: &Config) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Checks the `[[users]]`. The server checks them again with the root key that the store kept.
+/// Checks the `[[users]]`. The server checks them again against the stored root key.
 pub fn users(config: &Config, root: Option<&str>) -> Result<(), ConfigError> {
     super::users::check(&config.users, root)
         .map_err(|(number, what)| ConfigError::User { number, what })?;
@@ -237,7 +239,8 @@ fn tls(config: &Config) -> Result<(), ConfigError> {
             missing: "cert",
         }),
         (TlsMode::Files, Some(cert), Some(key)) => {
-            // MINIKV_TLS_CERT_FILE reads like "the certificate's file"; it names a file that holds the path.
+            // MINIKV_TLS_CERT_FILE sounds like the certificate file, but it names a file that
+            // contains the path.
             for (setting, path) in [("tls-cert", cert), ("tls-key", key)] {
                 if path.to_string_lossy().contains("-----BEGIN") {
                     return Err(ConfigError::PemForPath { setting });
@@ -248,8 +251,9 @@ fn tls(config: &Config) -> Result<(), ConfigError> {
     }
 }
 
-/// Whether these root credentials are strong enough for the addresses of this config. The server checks again with the
-/// credentials that the store kept from an earlier start, which no setting shows.
+/// Checks that these root credentials are strong enough for the configured addresses. The server
+/// repeats the check with credentials stored by an earlier start, which do not appear in any
+/// setting.
 pub fn root_credentials(
     config: &Config,
     access_key: &str,
@@ -258,7 +262,8 @@ pub fn root_credentials(
     strong_enough(config, "root credentials", access_key, secret_key)
 }
 
-/// `whose` names a user by number, never by key: with weak credentials the secret is often the same word.
+/// `whose` identifies a user by number, never by access key, because a weak secret is often the
+/// same as the key.
 fn strong_enough(
     config: &Config,
     whose: &str,
@@ -296,7 +301,7 @@ fn weakness(access_key: &str, secret_key: &str) -> Option<&'static str> {
     } else if WELL_KNOWN.contains(&secret_key.to_ascii_lowercase().as_str()) {
         Some("the secret is a well-known default")
     } else if secret_key == access_key {
-        Some("the secret is the access key")
+        Some("the secret is the same as the access key")
     } else {
         None
     }

@@ -1,6 +1,8 @@
-//! Settings for other S3 clients: one function for each. `minikv client-config` prints them, and the console shows them.
+//! Configuration snippets for S3 clients, one function per client. `minikv client-config` prints
+//! them, and the console shows them.
 //!
-//! Each snippet works as printed, over http and https. Comments explain every line beyond endpoint and keys.
+//! Each snippet works as printed, over HTTP and HTTPS. Comments explain every setting other than
+//! the endpoint and keys.
 
 use clap::ValueEnum;
 
@@ -63,7 +65,7 @@ pub struct Access<'a> {
     pub endpoint: Endpoint<'a>,
     pub access: &'a str,
     pub secret: &'a str,
-    /// The CA to trust, when the machine does not know it.
+    /// The CA to trust, if it is not in the system trust store.
     pub ca: Option<&'a str>,
     pub region: &'a str,
 }
@@ -88,7 +90,7 @@ pub fn snippet(client: Client, to: &Access<'_>) -> String {
     }
 }
 
-/// As one word for sh, bash and zsh; in quotes only where it needs them.
+/// Quotes a value as one word for sh, bash and zsh, but only if it needs quoting.
 pub fn shell_quoted(value: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:".contains(c);
     if !value.is_empty() && value.chars().all(plain) {
@@ -334,7 +336,7 @@ spark.hadoop.fs.s3a.connection.ssl.enabled  {}
     )
 }
 
-// Writers of a table exclude each other with If-None-Match, so no lock table is needed.
+// Concurrent writers of a table coordinate through If-None-Match, so no lock table is needed.
 fn delta(to: &Access<'_>) -> String {
     let region = to.region;
     format!(
@@ -360,7 +362,8 @@ fn delta(to: &Access<'_>) -> String {
     )
 }
 
-/// What the provider needs for the tags of a bucket. It asks for them at ACCOUNT.HOST, which no DNS knows for an IP address.
+/// The provider settings needed for bucket tags. The provider requests tags from ACCOUNT.HOST,
+/// which does not resolve if HOST is an IP address.
 fn terraform_control(to: &Access<'_>) -> (String, String) {
     let endpoint = to.endpoint.to_string();
     if to.endpoint.is_https() {
@@ -385,7 +388,7 @@ fn terraform_control(to: &Access<'_>) -> (String, String) {
     (endpoint, line)
 }
 
-// The provider asks STS for the account that it sends to S3 Control. The backend needs neither.
+// The provider gets the account ID from STS and sends it to S3 Control. The backend needs neither.
 fn terraform(to: &Access<'_>) -> String {
     let region = to.region;
     let (access, secret) = (hcl(to.access), hcl(to.secret));
@@ -431,7 +434,7 @@ terraform {{
     )
 }
 
-// Go reads the CAs of the machine from SSL_CERT_FILE.
+// Go reads the system CAs from SSL_CERT_FILE.
 fn litestream(to: &Access<'_>) -> String {
     let region = to.region;
     format!(

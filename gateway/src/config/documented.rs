@@ -1,4 +1,4 @@
-//! Makes the names and doc comments of a struct's fields known at run time.
+//! Makes the names and doc comments of a struct's fields available at run time.
 //!
 //! The doc comments of the config structs are the only place that explains a setting; `--help`, `config.example.toml`
 //! and `docs/configuration.md` quote them.
@@ -9,7 +9,7 @@
 #[derive(Clone, Copy, Debug)]
 pub struct Field {
     pub name: &'static str,
-    /// A line each, with the leading space that `///` leaves.
+    /// One entry per line, including the space that follows `///`.
     pub docs: &'static [&'static str],
 }
 

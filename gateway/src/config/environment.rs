@@ -1,6 +1,7 @@
-//! Environment variables, and where a value of a setting stands.
+//! Environment variables, and the origin of a setting's value.
 //!
-//! Always true: an empty variable counts as not set (compose files pass `${FOO:-}` on).
+//! Always true: an empty variable is treated as unset, because Compose files pass `${FOO:-}`
+//! through.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +16,7 @@ use crate::object::text::Syntax;
 pub struct Environment(BTreeMap<String, String>);
 
 impl Environment {
-    /// Variables that are not UTF-8 are left out.
+    /// Skips variables that are not valid UTF-8.
     pub fn of_process() -> Environment {
         let vars = std::env::vars_os();
         Environment(
@@ -84,7 +85,7 @@ impl Environment {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Origin {
     Default,
-    /// With the line, when it was found.
+    /// Includes the line number, if known.
     File(PathBuf, Option<usize>),
     Variable(String),
     Flag(String),

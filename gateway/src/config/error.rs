@@ -1,4 +1,4 @@
-//! Why a configuration is refused. Every message says what is wrong, where it stands, and what to write instead.
+//! Configuration errors. Every message says what is wrong, where, and how to fix it.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -18,7 +18,7 @@ pub enum ConfigError {
     #[error("{path} is not valid TOML: {what}")]
     NotToml {
         path: PathBuf,
-        /// The parser's message, with the line and without its text.
+        /// The parser's message, with the line number but not the line's text.
         what: String,
     },
     /// An unknown key: an error now is better than a setting that silently does nothing.
@@ -31,12 +31,12 @@ pub enum ConfigError {
     #[error("{origin}: `{key}` cannot be {value}: {what}")]
     BadValue {
         key: String,
-        /// Not the value itself when that is a secret.
+        /// Redacted if the value is a secret.
         value: String,
         origin: Origin,
         what: String,
     },
-    #[error("{variable} names {path}, which cannot be read: {cause}")]
+    #[error("cannot read {path}, specified by {variable}: {cause}")]
     ValueFile {
         variable: String,
         path: PathBuf,
@@ -48,79 +48,74 @@ pub enum ConfigError {
         /// Without `_FILE`.
         variable: String,
     },
-    #[error("root-{given}-key is given without root-{missing}-key; give both or none")]
+    #[error("root-{given}-key is set without root-{missing}-key; set both or neither")]
     HalfCredentials {
         given: &'static str,
         missing: &'static str,
     },
     #[error("user {number} of [[users]]: {what}")]
     User {
-        /// From 1, as the blocks stand in the file.
+        /// 1-based position of the block in the file.
         number: usize,
         what: String,
     },
-    #[error("tls-{given} is given without tls-{missing}; give both, or neither")]
+    #[error("tls-{given} is set without tls-{missing}; set both or neither")]
     HalfTls {
         given: &'static str,
         missing: &'static str,
     },
     #[error(
-        "tls = auto makes its own certificate, and tls-cert or tls-key is given too; leave out one of them"
+        "tls = auto generates its own certificate, but tls-cert or tls-key is also set; remove one of them"
     )]
     TlsTwice,
     #[error(
-        "{setting} must be the path of a PEM file, and what was given is the PEM text itself (a variable that ends in \
-         _FILE names a file that holds the value, which here is a path)"
+        "{setting} must be the path of a PEM file, not the PEM text itself (a variable that ends in _FILE names a file that contains the value, which in this case is a path)"
     )]
     PemForPath { setting: &'static str },
     #[error(
-        "root-access-key must be 3 to 128 letters, digits or any of `-_.@+`; it is part of a header where other signs have a meaning"
+        "root-access-key must be 3 to 128 letters, digits or any of `-_.@+`, because it is sent in a header where other characters have a special meaning"
     )]
     InvalidAccessKey,
     #[error(
-        "`{name}` in domains is no host name; write it in lower case, without port: s3.example.org"
+        "`{name}` in domains is not a valid host name; use lowercase and no port, such as s3.example.org"
     )]
     InvalidDomain { name: String },
     #[error(
-        "`{name}` in region is no region; write 1 to 63 lower-case letters, digits and dashes: eu-central-1"
+        "`{name}` is not a valid region; use 1 to 63 lowercase letters, digits and hyphens, such as eu-central-1"
     )]
     InvalidRegion { name: String },
     #[error(
-        "`{name}` in cors-origins is no origin; write scheme and host as browsers do, without a path: https://app.example.org, \
-         https://*.example.org, or * for every page"
+        "`{name}` in cors-origins is not a valid origin; use a scheme and host without a path, such as https://app.example.org or https://*.example.org, or * for any origin"
     )]
     InvalidOrigin { name: String },
     #[error(
-        "`{name}` in {key} is no address of a browser; write scheme, host and perhaps a port, without a path: https://store.example.org"
+        "`{name}` in {key} is not a valid URL; use a scheme, host and optional port without a path, such as https://store.example.org"
     )]
     InvalidUrl { key: &'static str, name: String },
     #[error(
-        "`{name}` in trusted-proxies is no address; write that of the proxy, or its network: 10.0.0.5, 10.0.0.0/8"
+        "`{name}` in trusted-proxies is not a valid address; use the proxy's IP address or network, such as 10.0.0.5 or 10.0.0.0/8"
     )]
     InvalidProxy { name: String },
     #[error(
-        "a gateway needs a cluster: --join TOKEN@HOST:9002, which `minikv cluster token --role gateway` on one of its nodes prints"
+        "a gateway needs a cluster to join: use --join TOKEN@HOST:9002, as printed by `minikv cluster token --role gateway` on one of its nodes"
     )]
     GatewayAlone,
     #[error(
-        "tls = auto keeps its CA in the data directory, and a gateway has none; give the certificate that clients know: tls-cert and \
-         tls-key"
+        "tls = auto stores its CA in the data directory, which a gateway does not have; set tls-cert and tls-key to a certificate that clients trust"
     )]
     GatewayTls,
     #[error(
-        "--{setting} is for nodes that store data, and a gateway keeps nothing on disk; leave it out"
+        "--{setting} applies only to storage nodes, because a gateway stores nothing on disk; remove it"
     )]
     GatewayFlag { setting: String },
-    #[error("replicas must be 3 or 5: with an even number no further node may fail")]
+    #[error("replicas must be 3 or 5: an even number does not tolerate any additional failure")]
     InvalidReplicas,
-    #[error("data-dir is empty; name a directory, or leave the setting out for ./minikv-data")]
+    #[error("data-dir is empty; specify a directory, or omit the setting to use ./minikv-data")]
     EmptyDataDir,
-    #[error("root-secret-key is empty; give one of at least 8 characters")]
+    #[error("root-secret-key is empty; set a secret of at least 8 characters")]
     EmptySecret,
     #[error(
-        "{setting} = {addr} can be reached from other machines, and the {whose} are weak: {why}. \
-         Give a secret of at least 8 characters that is nobody's default (MINIKV_ROOT_SECRET_KEY, or none at all: \
-         then random ones are made), or listen on 127.0.0.1"
+        "{setting} = {addr} can be reached from other machines, and the {whose} are weak: {why}. Use a secret of at least 8 characters that is not a well-known default (set MINIKV_ROOT_SECRET_KEY, or set no credentials to have random ones generated), or listen on 127.0.0.1"
     )]
     WeakCredentials {
         setting: &'static str,
@@ -130,28 +125,26 @@ pub enum ConfigError {
         why: &'static str,
     },
     #[error(
-        "demo = true lets everybody write without a key, and {setting} = {addr} can be reached from other machines; \
-         set demo = false, or {setting} = \"127.0.0.1:PORT\""
+        "demo = true allows anonymous writes, and {setting} = {addr} can be reached from other machines; set demo = false, or {setting} = \"127.0.0.1:PORT\""
     )]
     DemoExposed { setting: &'static str, addr: String },
     #[error(
-        "kv-addr lets everybody write keys without a password, and {addr} can be reached from other machines; set kv-addr = \
-         \"127.0.0.1:5000\", or use /kv/v1/ on the HTTP port, which asks for a key"
+        "kv-addr allows anonymous writes, and {addr} can be reached from other machines; set kv-addr = \"127.0.0.1:5000\", or use /kv/v1/ on the HTTP port, which requires authentication"
     )]
     KeysExposed { addr: String },
-    #[error("{first} and {second} are both {addr}; give one of them another port")]
+    #[error("{first} and {second} are both {addr}; use a different port for one of them")]
     SameAddress {
         first: &'static str,
         second: &'static str,
         addr: String,
     },
-    #[error("this environment is that of a MinIO server, and asks for what minikv does otherwise. {}", refused.join(". "))]
+    #[error("the environment contains MinIO settings that minikv does not support. {}", refused.join(". "))]
     MinioVariables {
-        /// One sentence for each variable, with the way out.
+        /// One sentence per variable, including the fix.
         refused: Vec<String>,
     },
     #[error(
-        "{from} names {what} ({drives}), and minikv stores in one directory of this machine; give that one: --data-dir DIR"
+        "{from} specifies {what} ({drives}), but minikv stores its data in one directory on this machine; specify it with --data-dir DIR"
     )]
     Drives {
         /// The variable, or the command line.
@@ -160,8 +153,7 @@ pub enum ConfigError {
         what: String,
     },
     #[error(
-        "the command line names the directory {command_line}, and {variable} names {there}, which a MinIO server would use; \
-         unset {variable}, or say which one you mean: --data-dir DIR"
+        "the command line specifies the directory {command_line}, but {variable} specifies {there}, which MinIO would use; unset {variable}, or choose one with --data-dir DIR"
     )]
     TwoDirectories {
         command_line: String,
@@ -179,7 +171,7 @@ pub enum ConfigError {
         path: PathBuf,
         reason: &'static str,
     },
-    #[error("{path}:{line} is no variable; write NAME=value")]
+    #[error("{path}:{line} is not a variable assignment; expected NAME=value")]
     NoAssignment { path: PathBuf, line: usize },
     #[error("`{key}` must be {}", in_words(range))]
     OutOfRange {

@@ -1,8 +1,9 @@
-//! `config.example.toml`: all settings, written from the doc comments of the structs. A server started with it opens the demo.
+//! Generates `config.example.toml` from the doc comments of the config structs. It lists all
+//! settings and enables the demo.
 
 use super::settings::{Setting, settings};
 
-/// The settings that the example changes. All others stand there commented out, with their defaults.
+/// The settings that the example changes. All others are commented out and show their defaults.
 const DEMO: &[(&str, &str)] = &[("http-addr", "\"127.0.0.1:8080\""), ("demo", "true")];
 
 const HEAD: &str = "\
@@ -19,7 +20,7 @@ const HEAD: &str = "\
 # To read a variable from a file, set NAME_FILE to the path of the file.
 ";
 
-/// At the end of the file: in TOML, keys that follow a table belong to it.
+/// Placed at the end of the file, because in TOML the keys that follow a table belong to it.
 const USER: &str = "\
 #[[users]]
 #access-key = \"ALICESKEY\"
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn example_file_says_what_the_structs_say() {
+    fn example_file_is_up_to_date() {
         let written = std::fs::read_to_string(path()).unwrap_or_default();
         assert_eq!(
             written,
@@ -96,7 +97,7 @@ mod tests {
         );
     }
 
-    /// The example opens the demo and changes nothing else.
+    /// The example enables the demo and changes nothing else.
     #[test]
     fn example_file_is_the_demo() {
         let given = Given {

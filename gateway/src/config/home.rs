@@ -71,7 +71,8 @@ fn holds_data(path: &Path) -> bool {
     match std::fs::read_dir(path) {
         Ok(mut entries) => entries.next().is_some(),
         Err(error) if error.kind() == ErrorKind::NotFound => false,
-        // Exists only if it is not the working directory itself that cannot be searched.
+        // Check that something exists, because the error may come from an unsearchable working
+        // directory.
         Err(_) => path.ancestors().any(Path::exists),
     }
 }

@@ -1,9 +1,10 @@
-//! Variables that Kubernetes (and Docker's old links) inject into every container beside a service.
+//! Variables that Kubernetes (and legacy Docker links) inject into containers for each service.
 //!
-//! A service `minio-console` gives `MINIO_CONSOLE_SERVICE_HOST`, `MINIO_CONSOLE_PORT=tcp://10.0.0.1:9001`,
-//! `MINIO_CONSOLE_PORT_9001_TCP_ADDR` and others. Nobody has set them, so they are neither settings nor mistakes.
+//! A service named `minio-console` produces `MINIO_CONSOLE_SERVICE_HOST`,
+//! `MINIO_CONSOLE_PORT=tcp://10.0.0.1:9001`, `MINIO_CONSOLE_PORT_9001_TCP_ADDR` and others. The
+//! user did not set them, so they are neither settings nor mistakes.
 
-/// Whether nobody but Kubernetes would set this.
+/// Whether only Kubernetes would set this variable.
 pub fn is_injected(name: &str, value: &str) -> bool {
     let is_url = ["tcp://", "udp://", "sctp://"]
         .iter()
@@ -13,11 +14,12 @@ pub fn is_injected(name: &str, value: &str) -> bool {
         || name.contains("_SERVICE_PORT_")
         || (name.ends_with("_PORT") && is_url)
         || is_port(name)
-        // A person's MINIO_PORT=9000 is for clients, and no variable of a server either.
+        // A user-defined MINIO_PORT=9000 is meant for clients, so it is not a server setting
+        // either.
         || matches!(name, "MINIO_PORT" | "MINIKV_PORT")
 }
 
-/// `…_PORT_9000_TCP`, also with `_PROTO`, `_PORT` or `_ADDR` behind it.
+/// Matches `…_PORT_9000_TCP`, optionally followed by `_PROTO`, `_PORT` or `_ADDR`.
 fn is_port(name: &str) -> bool {
     let plain = ["_PROTO", "_PORT", "_ADDR"]
         .iter()
@@ -35,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_of_a_service_are_nobodys_settings() {
+    fn service_variables_are_recognized_as_injected() {
         for (name, value) in [
             ("MINIO_PORT", "tcp://10.0.0.1:9000"),
             ("MINIO_SERVICE_HOST", "10.0.0.1"),

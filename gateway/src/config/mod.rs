@@ -1,15 +1,17 @@
 //! The settings of a server, from flags, environment, file and defaults.
 //!
 //! Always true:
-//! * for each setting by itself, a flag beats the environment, the environment beats the file, the file beats the default;
-//!   variables of a MinIO server (`minio`) count like ours, and ours beat them;
-//! * an unknown name is an error that tells the nearest known one;
-//! * a `Config` from `load` may be started: `check` has refused what would be unsafe.
+//! * for each setting, a flag overrides the environment, the environment overrides the file, and
+//!   the file overrides the default. MinIO's variables (`minio`) are part of the environment, but
+//!   minikv's own override them;
+//! * an unknown name is an error that suggests the closest known one;
+//! * a `Config` returned by `load` is safe to start: `check` has rejected unsafe settings.
 //!
-//! To add a setting, add a field with a doc comment and a default here. Flag, variable and `--help` follow from it.
-//! Tests say how to write `config.example.toml` and `docs/configuration.md` again.
+//! To add a setting, add a field with a doc comment and a default here. The flag, variable and
+//! `--help` text are derived from it. Failing tests explain how to regenerate `config.example.toml`
+//! and `docs/configuration.md`.
 //!
-//! Elsewhere: types of values (`value`), the order of the sources (`sources`), what is refused (`check`).
+//! Elsewhere: value types (`value`), the precedence of sources (`sources`), validation (`check`).
 
 pub mod check;
 pub mod client_snippets;
@@ -340,7 +342,7 @@ impl Default for Limits {
 }
 
 impl Config {
-    /// Whether both ports speak https.
+    /// Whether both ports use HTTPS.
     pub fn speaks_tls(&self) -> bool {
         self.tls == TlsMode::Auto || self.tls_cert.is_some()
     }

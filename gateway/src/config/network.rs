@@ -1,11 +1,11 @@
-//! Addresses of machines: one, or a network in CIDR notation.
+//! A single IP address, or a network in CIDR notation.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Network {
-    /// IPv4 addresses as IPv6 writes them.
+    /// IPv4 addresses are stored as IPv4-mapped IPv6 addresses.
     first: Ipv6Addr,
     bits: u32,
 }
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_has_the_addresses_that_its_bits_say() {
+    fn network_contains_the_addresses_matching_its_prefix() {
         for (network, address, inside) in [
             ("10.0.0.0/8", "10.255.1.2", true),
             ("10.0.0.0/8", "11.0.0.0", false),

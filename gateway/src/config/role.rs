@@ -1,7 +1,8 @@
-//! What a server is for, and which settings a gateway has no use for.
+//! Checks the settings against the server's role: some do not apply to a gateway.
 //!
-//! Always true: a gateway writes nothing to a disk, whatever the settings say. A flag that asks for it is refused; what stands in a shared
-//! config file or in the environment of an image is named in a warning.
+//! Always true: a gateway never writes to disk, regardless of the settings. A storage flag is
+//! rejected; a storage setting from a shared config file or an image's environment produces a
+//! warning.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use super::environment::Origin;
 use super::error::ConfigError;
 use super::{Config, Role, TlsMode};
 
-/// Settings of nodes that store data.
+/// Settings that apply only to storage nodes.
 const OF_NODES: &[&str] = &[
     "data-dir",
     "rpc-addr",
@@ -23,7 +24,7 @@ const OF_NODES: &[&str] = &[
     "fsync-interval-ms",
 ];
 
-/// Returns a warning if there is something to ignore.
+/// Returns a warning if any settings are ignored.
 pub fn check(
     config: &Config,
     origins: &BTreeMap<&'static str, Origin>,
@@ -54,7 +55,7 @@ pub fn check(
         .collect();
     let warning = || {
         let given = given.join(", ");
-        format!("a gateway keeps nothing on disk, and has no use for these settings: {given}")
+        format!("a gateway stores nothing on disk, so these settings are ignored: {given}")
     };
     Ok((!given.is_empty()).then(warning).into_iter().collect())
 }
@@ -75,9 +76,10 @@ mod tests {
         load(&given, &Environment::of(set))
     }
 
-    /// An image sets the data directory for all that are started from it. Who asks for one by hand expects data there.
+    /// An image sets the data directory for every container, but a user who passes the flag expects
+    /// data to be stored there.
     #[test]
-    fn a_gateway_takes_no_data_directory() {
+    fn gateway_rejects_the_data_dir_flag_and_ignores_the_variable() {
         let join = ("join", "TOKEN@db-1:9002");
         let refused = start(&[join, ("data-dir", "/data")], &[]).unwrap_err();
         assert!(refused.to_string().contains("--data-dir"), "{refused}");
@@ -91,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_needs_a_cluster() {
+    fn gateway_requires_a_cluster() {
         let refused = start(&[], &[]).unwrap_err().to_string();
         assert!(refused.contains("--role gateway"), "{refused}");
         let tls = [("join", "TOKEN@db-1:9002"), ("tls", "auto")];

@@ -46,7 +46,7 @@ impl Setting {
         )
     }
 
-    /// The variable and its aliases; the first one that is set counts.
+    /// The variable and its aliases. The first one that is set wins.
     pub fn own_variables(&self) -> Vec<String> {
         let aliases = ALIASES.iter().filter(|(path, _)| *path == self.path);
         std::iter::once(self.variable())
@@ -54,7 +54,7 @@ impl Setting {
             .collect()
     }
 
-    /// With the variable of a MinIO server that is read, too.
+    /// Like `own_variables`, plus the corresponding MinIO variable.
     pub fn variables(&self) -> Vec<String> {
         let minio = minio::variable_of(self.path).map(str::to_owned);
         self.own_variables().into_iter().chain(minio).collect()
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_setting_is_explained() {
+    fn every_setting_is_documented() {
         for setting in settings() {
             assert!(
                 !setting.summary().is_empty(),

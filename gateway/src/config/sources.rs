@@ -1,11 +1,13 @@
-//! Reads settings from flags, environment, file and defaults, and decides which one counts.
+//! Reads settings from flags, the environment, the config file and defaults, and applies their
+//! precedence.
 //!
 //! ```text
 //!   defaults <- file <- variables of a MinIO server <- ours (X or X_FILE) <- flags        each setting by itself
 //! ```
 //! Always true:
 //! * the origin of every value is known, so that an error can name it;
-//! * unknown variables that begin with `MINIKV_` are no errors. Those that look like a typing mistake are warnings.
+//! * unknown variables that start with `MINIKV_` are not errors. Those that look like typos produce
+//!   warnings.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,7 +23,7 @@ use super::telemetry::{self, Telemetry};
 use super::{Config, check, home, kubernetes, minio, role, text_file, users};
 use crate::object::text::Syntax;
 
-/// Variables of ours that are not settings.
+/// minikv variables that are not settings.
 const OTHER_VARIABLES: &[&str] = &[
     "MINIKV_BACKUP_ACCESS_KEY",
     "MINIKV_BACKUP_ENDPOINT",
@@ -38,7 +40,7 @@ pub struct Given {
     pub config: Option<PathBuf>,
     /// Key and value.
     pub flags: Vec<(&'static str, String)>,
-    /// The data directory without a flag, as MinIO takes it. Several are refused.
+    /// The data directory as a positional argument, as in MinIO. More than one is rejected.
     pub directories: Vec<String>,
     /// Directory with `public.crt` and `private.key`.
     pub certs_dir: Option<PathBuf>,
@@ -48,9 +50,9 @@ pub struct Given {
 pub struct Loaded {
     pub config: Config,
     pub telemetry: Telemetry,
-    /// Of every setting that has not its default.
+    /// The origin of every setting that does not use its default.
     pub origins: BTreeMap<&'static str, Origin>,
-    /// Variables that look like a typing mistake.
+    /// For example, variables that look like typos.
     pub warnings: Vec<String>,
 }
 
@@ -60,10 +62,10 @@ impl Loaded {
     }
 }
 
-/// A setting, its value and where it stands.
+/// Settings with their values and origins.
 type Layer = Vec<(&'static Setting, Value, Origin)>;
 
-/// Reads all sources and refuses what must not be started.
+/// Reads all sources and validates the result.
 pub fn load(given: &Given, environment: &Environment) -> Result<Loaded, ConfigError> {
     let mut warnings = Vec::new();
     let environment = &minio::files::read_variables(environment, &mut warnings)?;
@@ -102,7 +104,7 @@ pub fn load(given: &Given, environment: &Environment) -> Result<Loaded, ConfigEr
     }
     layers.extend(stronger);
 
-    // The last layer wins. A wrong value in an earlier one is still reported.
+    // The last layer wins. An invalid value in an earlier one is still reported.
     let mut table = defaults();
     let mut origins = BTreeMap::new();
     for (setting, value, origin) in layers {
@@ -169,7 +171,7 @@ fn from_flags(
     Ok(layer)
 }
 
-/// The data directory alone, for client commands: they use no other setting of a server.
+/// Resolves only the data directory, the one server setting that client commands use.
 pub fn data_dir(flag: Option<&Path>, environment: &Environment) -> Result<PathBuf, ConfigError> {
     home::expand("data-dir", &given_data_dir(flag, environment)?, environment)
 }
@@ -238,7 +240,7 @@ fn from_file(path: &Path) -> Result<Vec<(&'static Setting, Value, Origin)>, Conf
     Ok(layer)
 }
 
-/// With the number of the line, and without its text: that may hold a secret.
+/// Includes the line number, but not the line's text, which may contain a secret.
 fn in_words(error: &toml::de::Error, text: &str) -> String {
     let line = error.span().and_then(|span| text.get(..span.start));
     match line {
@@ -267,7 +269,7 @@ fn flatten(prefix: &str, table: Table, leaves: &mut Vec<(String, Value)>) {
     }
 }
 
-/// The line where a key stands, found without a full parse. Only for error messages.
+/// Finds the line of a key without a full parse. Used only for error messages.
 fn line_of(text: &str, path: &str) -> Option<usize> {
     let key = path.rsplit('.').next()?;
     let stands_here = |line: &str| {
@@ -291,20 +293,21 @@ fn from_environment(
     Ok(None)
 }
 
-/// A value of the file in the type of its setting: `"2000"` is a number where one belongs.
+/// Converts a value from the file to the setting's type: `"2000"` is accepted for a number.
 fn meant(setting: &Setting, value: Value, origin: &Origin) -> Result<Value, ConfigError> {
     match (value, &setting.default) {
         (value, _) if setting.is_list_of_tables() => Ok(value),
         (Value::String(text), _) => typed(setting, &text, origin),
-        // Not taken as text: of `0x1f` or `1_000` only the number is left, and it may be a secret.
+        // Do not convert to a string: `0x1f` or `1_000` has already lost its spelling, and may be a
+        // secret.
         (
             Value::Integer(_) | Value::Float(_) | Value::Boolean(_) | Value::Datetime(_),
             None | Some(Value::String(_)),
         ) => Err(ConfigError::BadValue {
             key: setting.path.to_owned(),
-            value: "a value without quotes".to_owned(),
+            value: "an unquoted value".to_owned(),
             origin: origin.clone(),
-            what: format!("write it as text: {} = \"...\"", setting.path),
+            what: format!("put it in quotes: {} = \"...\"", setting.path),
         }),
         (value, _) => Ok(value),
     }
@@ -351,7 +354,7 @@ fn try_alone(setting: &Setting, value: &Value, origin: &Origin) -> Result<(), Co
         Err(cause) => Err(ConfigError::BadValue {
             key: setting.path.to_owned(),
             value: if setting.is_secret() {
-                "that".to_owned()
+                "this value".to_owned()
             } else {
                 value.to_string()
             },

@@ -1,9 +1,10 @@
-//! Where traces go: `otlp-endpoint`, and the variables that OpenTelemetry gives every program.
+//! Trace export settings: `otlp-endpoint` and the standard OpenTelemetry variables.
 //!
 //! Always true:
-//! * a wrong value of theirs is a warning, and there are no traces: it may be meant for all programs of a machine, and must keep no store from
-//!   starting. A wrong `otlp-endpoint` of ours is an error;
-//! * what a header or a URL says is in no message: tokens stand there.
+//! * an invalid OpenTelemetry variable produces a warning and can disable tracing. It may be meant
+//!   for every program on the machine, so it must not prevent startup. An invalid `otlp-endpoint`
+//!   is an error;
+//! * messages never include a header or URL, because these can contain tokens.
 //!
 //! Elsewhere: what is sent (`trace`).
 
@@ -16,32 +17,32 @@ use super::environment::{Environment, Origin};
 use super::error::ConfigError;
 
 const KEY: &str = "otlp-endpoint";
-/// Below the address of a collector.
+/// The path appended to the collector's address.
 const TRACES: &str = "/v1/traces";
 const SERVICE_NAME: &str = "service.name";
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct Telemetry {
-    /// The whole URL. `None`: nothing is sent.
+    /// The full URL. `None` disables tracing.
     pub endpoint: Option<String>,
     pub headers: HeaderMap,
-    /// What is said of the server in each message, `service.name` among it.
+    /// Resource attributes sent with each export, including `service.name`.
     pub resource: BTreeMap<String, String>,
     pub sampler: Sampler,
-    /// For an answer of the collector.
+    /// Timeout for the collector's response.
     pub timeout: Duration,
-    /// Between two messages.
+    /// Delay between exports.
     pub delay: Duration,
-    /// Requests that wait to be sent. Further ones are dropped.
+    /// Maximum number of traced requests waiting for export. Further ones are dropped.
     pub max_queue: usize,
 }
 
 /// Which requests are traced.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Sampler {
-    /// Whoever sent a `traceparent` has decided.
+    /// Follow the sampling decision in the caller's `traceparent`.
     pub asks_parent: bool,
-    /// Of the others: 0 is none, 1 is all.
+    /// The fraction of other requests to trace, from 0 (none) to 1 (all).
     pub ratio: f64,
 }
 
@@ -62,7 +63,7 @@ impl Default for Telemetry {
     }
 }
 
-/// `ours`: the value of `otlp-endpoint`, and where it stands.
+/// `ours` is the value of `otlp-endpoint`, and `origin` is where it was set.
 pub(super) fn read(
     ours: Option<&str>,
     origin: &Origin,
@@ -73,7 +74,7 @@ pub(super) fn read(
     if let Some(why) = ours.filter(|_| !is_theirs).and_then(wrong_url) {
         return Err(ConfigError::BadValue {
             key: KEY.to_owned(),
-            value: "that".to_owned(),
+            value: "this value".to_owned(),
             origin: origin.clone(),
             what: why.to_owned(),
         });
@@ -83,7 +84,8 @@ pub(super) fn read(
         warnings,
     };
     let mut telemetry = Telemetry::default();
-    // A flag and MINIKV_OTLP_ENDPOINT beat what is said to all programs, and that beats the file.
+    // The flag and MINIKV_OTLP_ENDPOINT override the OpenTelemetry variables, which override the
+    // file.
     let is_stronger = !is_theirs && matches!(origin, Origin::Flag(_) | Origin::Variable(_));
     let of_traces = environment.get("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT");
     let url = match (ours, of_traces) {
@@ -96,7 +98,7 @@ pub(super) fn read(
     };
     if let Some(why) = wrong_url(&url) {
         let warning = format!(
-            "no traces are sent: the URL in OTEL_EXPORTER_OTLP_ENDPOINT or OTEL_EXPORTER_OTLP_TRACES_ENDPOINT is none, {why}"
+            "no traces are sent: the URL in OTEL_EXPORTER_OTLP_ENDPOINT or OTEL_EXPORTER_OTLP_TRACES_ENDPOINT is invalid: {why}"
         );
         theirs.warnings.push(warning);
         return Ok(telemetry);
@@ -124,7 +126,7 @@ pub(super) fn read(
     Ok(telemetry)
 }
 
-/// The URL for traces of a collector, which may be named with or without it.
+/// Appends the traces path to a collector's URL, unless it is already present.
 fn below(collector: &str) -> String {
     let collector = collector.trim_end_matches('/');
     match collector.ends_with(TRACES) {
@@ -138,14 +140,14 @@ fn wrong_url(url: &str) -> Option<&'static str> {
         .iter()
         .find_map(|scheme| url.strip_prefix(scheme));
     match rest {
-        None => Some("write it with its scheme: http://127.0.0.1:4318"),
+        None => Some("the scheme is missing; use a URL such as http://127.0.0.1:4318"),
         Some(rest) if rest.is_empty() || rest.starts_with(['/', ':']) => {
-            Some("it names no host; write it as http://127.0.0.1:4318")
+            Some("the host is missing; use a URL such as http://127.0.0.1:4318")
         }
         Some(rest) if rest.contains('@') => Some(
-            "a password does not stand there; write OTEL_EXPORTER_OTLP_HEADERS=authorization=Basic%20...",
+            "the URL must not contain credentials; use OTEL_EXPORTER_OTLP_HEADERS=authorization=Basic%20...",
         ),
-        Some(rest) if rest.contains(char::is_whitespace) => Some("it has a space"),
+        Some(rest) if rest.contains(char::is_whitespace) => Some("the URL contains whitespace"),
         Some(_) => None,
     }
 }
@@ -156,7 +158,7 @@ struct Variables<'a> {
 }
 
 impl<'a> Variables<'a> {
-    /// A variable that exists for traces alone, and for all signals.
+    /// Looks up the trace-specific form of a variable, then the form for all signals.
     fn of_exporter(&self, name: &str) -> Option<(String, &'a str)> {
         let environment = self.environment;
         let names = [
@@ -178,7 +180,7 @@ impl<'a> Variables<'a> {
             None | Some("otlp") => {}
             Some("none") => return false,
             Some(_) => {
-                let warning = "no traces are sent: OTEL_TRACES_EXPORTER asks for another exporter than otlp, which is the only one here";
+                let warning = "no traces are sent: OTEL_TRACES_EXPORTER is set to an unsupported exporter; only otlp is supported";
                 self.warnings.push(warning.to_owned());
                 return false;
             }
@@ -187,8 +189,7 @@ impl<'a> Variables<'a> {
             None | Some((_, "http/protobuf")) => true,
             Some((variable, _)) => {
                 let warning = format!(
-                    "no traces are sent: {variable} asks for another protocol than http/protobuf, which is the only one here; set it to \
-                     http/protobuf, and the endpoint to the collector's port for it, usually 4318"
+                    "no traces are sent: {variable} is set to an unsupported protocol; set it to http/protobuf, and point the endpoint at the collector's HTTP port, usually 4318"
                 );
                 self.warnings.push(warning);
                 false
@@ -209,7 +210,7 @@ impl<'a> Variables<'a> {
                     headers.insert(name, value);
                 }
                 _ => self.warnings.push(format!(
-                    "one header of {variable} is not sent: its name or value has characters that a header cannot have"
+                    "a header in {variable} is not sent: its name or value contains invalid characters"
                 )),
             }
         }
@@ -233,8 +234,7 @@ impl<'a> Variables<'a> {
                 ratio,
             },
             None => {
-                let warning = "OTEL_TRACES_SAMPLER names a sampler that minikv does not have, so every request is traced unless its caller says \
-                               otherwise; it has always_on, always_off, traceidratio, and each of them after parentbased_";
+                let warning = "OTEL_TRACES_SAMPLER is set to an unsupported sampler, so every request is traced unless its caller opts out; supported samplers are always_on, always_off and traceidratio, each with or without the parentbased_ prefix";
                 self.warnings.push(warning.to_owned());
                 usual
             }
@@ -249,7 +249,7 @@ impl<'a> Variables<'a> {
             Ok(ratio) if (0.0..=1.0).contains(&ratio) => ratio,
             _ => {
                 let warning =
-                    "OTEL_TRACES_SAMPLER_ARG is no number from 0 to 1, so every request is traced";
+                    "OTEL_TRACES_SAMPLER_ARG is not a number from 0 to 1, so every request is traced";
                 self.warnings.push(warning.to_owned());
                 1.0
             }
@@ -308,7 +308,7 @@ mod tests {
 
     const COLLECTOR: (&str, &str) = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://collector:4318/");
 
-    /// As `sources` reads them.
+    /// Reads the variables the way `sources` does.
     fn read(variables: &[(&str, &str)]) -> (Telemetry, Vec<String>) {
         let environment = Environment::of(variables);
         let mut warnings = Vec::new();
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variables_of_every_program_work() {
+    fn standard_opentelemetry_variables_take_effect() {
         let (all, warnings) = read(&[
             COLLECTOR,
             ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf"),
@@ -369,9 +369,9 @@ mod tests {
         }
     }
 
-    /// A server that ran before somebody set a variable for the whole machine must start again.
+    /// A server must still restart after a variable has been set for the whole machine.
     #[test]
-    fn a_wrong_variable_is_a_warning_that_names_it() {
+    fn invalid_variable_is_a_warning_that_names_it() {
         for (name, value, sends) in [
             ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc", false),
             ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "http/json", false),
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_setting_of_ours_is_an_error() {
+    fn invalid_otlp_endpoint_setting_is_an_error() {
         let origin = Origin::Flag(KEY.to_owned());
         let read = |url| {
             let mut warnings = Vec::new();

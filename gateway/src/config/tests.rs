@@ -1,4 +1,4 @@
-//! What the configuration promises, checked through `load` as a server uses it.
+//! Tests the configuration's guarantees through `load`, as a server uses it.
 #![allow(clippy::unwrap_used)]
 
 use std::path::PathBuf;
@@ -33,7 +33,7 @@ fn loaded(
     )
 }
 
-/// Each source beats the ones below it, setting by setting.
+/// Each source overrides the lower ones, per setting.
 #[test]
 fn flag_beats_variable_beats_file_beats_default() {
     let text = "s3-addr = \"127.0.0.1:1\"\nhttp-addr = \"127.0.0.1:2\"\nrpc-addr = \"127.0.0.1:3\"";
@@ -62,7 +62,7 @@ fn flag_beats_variable_beats_file_beats_default() {
 
 /// A mistyped key must not silently do nothing.
 #[test]
-fn unknown_key_is_refused_and_the_nearest_named() {
+fn unknown_key_is_rejected_with_a_suggestion() {
     let message = |text: &str| loaded(text, &[], &[]).unwrap_err().to_string();
     let words = message("# two lines\ndata_dir = \"/x\"");
     assert!(
@@ -82,9 +82,9 @@ fn unknown_key_is_refused_and_the_nearest_named() {
     assert!(message("s3-addr = ").contains("not valid TOML"));
 }
 
-/// The error for a wrong value says where it stands and which values are accepted.
+/// The error for an invalid value says where it was set and which values are accepted.
 #[test]
-fn wrong_value_is_refused_with_its_origin() {
+fn invalid_value_is_rejected_with_its_origin() {
     let message = |text: &str, environment: &[(&str, &str)], flags: &[(&'static str, &str)]| {
         loaded(text, environment, flags).unwrap_err().to_string()
     };
@@ -107,13 +107,14 @@ fn wrong_value_is_refused_with_its_origin() {
     assert!(words.contains("limits"), "{words}");
     let words = message("[limits]\nconnections = 0", &[], &[]);
     assert!(words.contains("limits.connections"), "{words}");
-    // A wrong value in the file is a mistake even when a flag covers it.
+    // An invalid value in the file is an error even when a flag overrides it.
     assert!(loaded("fsync = \"sometimes\"", &[], &[("fsync", "always")]).is_err());
 }
 
-/// Notepad adds a mark, PowerShell writes UTF-16, word processors make quotes curly, and people put numbers in quotes.
+/// Notepad adds a byte-order mark, PowerShell writes UTF-16, word processors use curly quotes, and
+/// users quote numbers.
 #[test]
-fn a_file_is_read_whatever_editor_saved_it() {
+fn config_file_is_read_regardless_of_the_editor() {
     let plain = "s3-addr = \"127.0.0.1:9100\" # “é”\r\ndomains = [\"s3.example\"]\r\n[limits]\r\nconnections = 2000\r\n";
     let saved = [
         plain.as_bytes().to_vec(),
@@ -145,7 +146,7 @@ fn a_file_is_read_whatever_editor_saved_it() {
         assert_eq!(config.domains, ["s3.example"]);
         assert_eq!(config.limits.connections, 2000);
     }
-    // An old code page cannot be told from others.
+    // Legacy code pages cannot be told apart.
     let words = from(b"\n# caf\xe9").unwrap_err().to_string();
     assert!(
         words.contains("line 2 is not in UTF-8") && words.contains("iconv"),
@@ -171,9 +172,9 @@ fn utf16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
     units.flat_map(unit).collect()
 }
 
-/// A secret of digits must not be shown, nor be changed: as a number, `0x10` is 16.
+/// A numeric secret must be neither shown nor altered: parsed as a number, `0x10` becomes 16.
 #[test]
-fn text_without_quotes_is_refused_and_not_shown() {
+fn unquoted_text_is_rejected_and_not_shown() {
     for (text, words) in [
         (
             "root-access-key = \"root\"\nroot-secret-key = 88128812",
@@ -195,7 +196,7 @@ fn text_without_quotes_is_refused_and_not_shown() {
     }
 }
 
-/// Every variable may name a file instead; people's MINIO_* variables keep working.
+/// Every variable has a `_FILE` form, and existing MINIO_* variables keep working.
 #[test]
 fn credentials_come_from_variables_files_and_aliases() {
     let (_dir, path) = file("from-a-file-0123456789\n");
@@ -246,7 +247,7 @@ fn credentials_come_from_variables_files_and_aliases() {
         loaded(&[key]),
         Err(ConfigError::HalfCredentials { .. })
     ));
-    // Compose files pass `${X:-}` on: set to nothing is not set.
+    // Compose files pass `${X:-}` through, so an empty variable is treated as unset.
     assert_eq!(
         loaded(&[("MINIKV_ROOT_ACCESS_KEY", "")])
             .unwrap()
@@ -258,7 +259,7 @@ fn credentials_come_from_variables_files_and_aliases() {
 
 /// A port that is open to the network needs a secret that cannot be guessed.
 #[test]
-fn guessable_credentials_stay_on_this_machine() {
+fn weak_credentials_require_loopback_addresses() {
     let start = |addr: &str, access: &str, secret: &str| {
         let flags = [
             ("s3-addr", addr),
@@ -288,7 +289,7 @@ fn guessable_credentials_stay_on_this_machine() {
         start("127.0.0.1:9000", "a/b", "kzxd-8812-qmwe"),
         Err(ConfigError::InvalidAccessKey)
     ));
-    // Kept from an earlier start, and judged the same.
+    // Credentials stored by an earlier start get the same check.
     let open = Config {
         s3_addr: "0.0.0.0:9000".parse().unwrap(),
         ..Config::default()
@@ -297,9 +298,9 @@ fn guessable_credentials_stay_on_this_machine() {
     assert!(check::root_credentials(&Config::default(), "minioadmin", "minioadmin").is_ok());
 }
 
-/// The demo lets everybody write, so only this machine may reach it.
+/// The demo allows anonymous writes, so only this machine may reach it.
 #[test]
-fn demo_stays_on_this_machine() {
+fn demo_requires_loopback_addresses() {
     assert!(loaded("demo = true", &[], &[]).is_ok());
     for setting in ["s3-addr", "http-addr", "rpc-addr"] {
         let words = loaded("demo = true", &[], &[(setting, "0.0.0.0:7777")])
@@ -312,9 +313,9 @@ fn demo_stays_on_this_machine() {
     }
 }
 
-/// So may everybody with the port for keys.
+/// The key-value port also allows anonymous writes.
 #[test]
-fn keys_without_a_password_stay_on_this_machine() {
+fn kv_port_requires_a_loopback_address() {
     for here in ["127.0.0.1:5000", "localhost:5000", "[::1]:5000"] {
         assert!(loaded("", &[], &[("kv-addr", here)]).is_ok(), "{here}");
     }
@@ -329,9 +330,9 @@ fn keys_without_a_password_stay_on_this_machine() {
     assert!(matches!(same, Err(ConfigError::SameAddress { .. })));
 }
 
-/// Two servers of one process cannot share an address.
+/// Two listeners cannot share an address.
 #[test]
-fn one_address_serves_one_port() {
+fn two_ports_cannot_share_an_address() {
     let same = [("s3-addr", "127.0.0.1:9001")];
     assert!(matches!(
         loaded("", &[], &same),
@@ -364,9 +365,9 @@ fn mistyped_variable_is_a_warning() {
     );
 }
 
-/// systemd names the directory for state; a flag still beats it.
+/// systemd provides the state directory, but a flag still overrides it.
 #[test]
-fn state_directory_of_systemd_is_the_default() {
+fn systemd_state_directory_is_the_default() {
     let environment = Environment::of(&[("STATE_DIRECTORY", "/var/lib/minikv:/var/lib/other")]);
     let loaded = load(&Given::default(), &environment).unwrap();
     assert_eq!(loaded.config.data_dir, PathBuf::from("/var/lib/minikv"));
@@ -384,7 +385,7 @@ fn state_directory_of_systemd_is_the_default() {
     );
 }
 
-/// Lists are written with commas outside of files.
+/// Outside the config file, lists are comma-separated.
 #[test]
 fn domains_are_a_list() {
     let from = |text: &str, flags: &[(&'static str, &str)]| {
@@ -401,7 +402,7 @@ fn domains_are_a_list() {
     assert!(from("", &[("domains", "http://a.example")]).is_err());
 }
 
-/// An origin that no browser sends would never count.
+/// An origin that no browser sends would never match.
 #[test]
 fn origins_are_written_as_browsers_send_them() {
     let origins = |text: &str| {
@@ -426,9 +427,9 @@ fn origins_are_written_as_browsers_send_them() {
     }
 }
 
-/// Clients read it from a header.
+/// Clients read the region from a header.
 #[test]
-fn a_region_is_one_word() {
+fn region_must_be_a_single_word() {
     let region = |text| loaded("", &[], &[("region", text)]).map(|loaded| loaded.config.region);
     assert_eq!(region("garage").unwrap().as_deref(), Some("garage"));
     for bad in ["", "EU", "eu central", "a\nb"] {
@@ -436,7 +437,7 @@ fn a_region_is_one_word() {
     }
 }
 
-/// The error for a wrong user names it by number, and never contains its secret.
+/// The error for an invalid user identifies it by number, and never contains its secret.
 #[test]
 fn users_are_checked_one_by_one() {
     let user = |key: &str, more: &str| {
@@ -463,16 +464,16 @@ fn users_are_checked_one_by_one() {
     for (text, words) in [
         (
             user("alice", "") + &user("alice", ""),
-            "user 2 of [[users]]: its access-key alice is that of user 1",
+            "user 2 of [[users]]: its access-key alice is already used by user 1",
         ),
-        (user("root", ""), "is root's"),
+        (user("root", ""), "is the root user's"),
         (user("a/b", ""), "access-key must be"),
         (user("alice", "canonical-id = \"\""), "canonical-id must be"),
         (
             user("alice", &format!("canonical-id = \"{:064x}\"", 1)),
-            "that of a tenant",
+            "reserved for a tenant",
         ),
-        (user("alice", "tenant = \"demo\""), "cannot be its tenant"),
+        (user("alice", "tenant = \"demo\""), "is not a valid tenant"),
         (
             user("alice", "canonical-id = \"x\"") + &user("bob", "canonical-id = \"x\""),
             "twice",
@@ -492,13 +493,13 @@ fn users_are_checked_one_by_one() {
     }
 }
 
-/// Half a certificate, or two sources of one, is refused before anything starts.
+/// A certificate without its key, or two certificate sources, is rejected before anything starts.
 #[test]
-fn certificate_has_one_source_and_two_halves() {
+fn tls_requires_one_source_with_both_certificate_and_key() {
     let words = |flags: &[(&'static str, &str)]| loaded("", &[], flags).unwrap_err().to_string();
     assert!(words(&[("tls-cert", "/c.pem")]).contains("without tls-key"));
     assert!(words(&[("tls-key", "/k.pem")]).contains("without tls-cert"));
-    assert!(words(&[("tls", "auto"), ("tls-cert", "/c"), ("tls-key", "/k")]).contains("leave out"));
+    assert!(words(&[("tls", "auto"), ("tls-cert", "/c"), ("tls-key", "/k")]).contains("remove one"));
     assert!(words(&[("tls", "on")]).contains("files, auto"));
     let pem = words(&[
         ("tls-cert", "/c"),

@@ -1,4 +1,5 @@
-//! Files that people write, read whatever editor saved them (`object::text` has the rules).
+//! Reads user-written files regardless of the editor that saved them. The rules are in
+//! `object::text`.
 
 use std::io;
 use std::path::Path;
@@ -7,7 +8,7 @@ use zeroize::Zeroizing;
 
 use crate::object::text::{self, Syntax};
 
-/// The text may hold secrets, so it is cleared when it is dropped. An error says in which line the text is broken.
+/// The text may contain secrets, so it is zeroed on drop. A decoding error names the line.
 pub fn read(path: &Path, syntax: Syntax) -> io::Result<Zeroizing<String>> {
     let bytes = Zeroizing::new(std::fs::read(path)?);
     match text::read(&bytes, syntax) {

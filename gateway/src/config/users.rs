@@ -1,17 +1,17 @@
-//! `[[users]]`: users beside root, each with keys of its own.
+//! `[[users]]`: users other than root, each with its own keys.
 //!
 //! ```toml
 //! [[users]]
 //! access-key = "ALICESKEY"
 //! secret-key = "..."
-//! canonical-id = "alice"          # owner id in answers; by default made from the access key
+//! canonical-id = "alice"          # owner ID in responses; by default derived from the access key
 //! display-name = "Alice"
 //! email = "alice@example.org"
-//! tenant = "photos"               # by default the user has a tenant of its own
+//! tenant = "photos"               # by default the user has its own tenant
 //! ```
-//! `check` makes sure that
-//! * access keys are unique, and none is root's;
-//! * a canonical id is not that of a tenant, and belongs to one tenant and one name.
+//! `check` ensures that:
+//! * access keys are unique and differ from the root key;
+//! * a canonical ID is not a tenant's ID, and maps to one tenant and one display name.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use super::error::ConfigError;
 use super::value::Secret;
 use crate::object::etag::hex;
 
-/// Belongs to the demo; users cannot join it.
+/// Reserved for the demo; users cannot join it.
 pub const DEMO_TENANT: &str = "demo";
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ pub struct User {
     pub access_key: String,
     #[serde(alias = "secret_key")]
     pub secret_key: Secret,
-    /// Owner id in S3's answers.
+    /// The owner ID in S3 responses.
     #[serde(
         default,
         alias = "canonical_id",
@@ -46,7 +46,7 @@ pub struct User {
         skip_serializing_if = "Option::is_none"
     )]
     pub display_name: Option<String>,
-    /// For people; nothing is sent there.
+    /// Informational only; no mail is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub email: Option<String>,
     /// Usage is counted by tenant.
@@ -55,7 +55,7 @@ pub struct User {
 }
 
 impl User {
-    /// `canonical-id`, or one made from the access key.
+    /// `canonical-id`, or an ID derived from the access key.
     pub fn owner_id(&self) -> String {
         match &self.canonical_id {
             Some(id) => id.clone(),
@@ -72,20 +72,21 @@ impl User {
     }
 }
 
-/// Refuses numbers and dates in a file's `[[users]]`: the error of the TOML parser would show a secret.
+/// Rejects non-string values in a file's `[[users]]`, because the TOML parser's own error would
+/// show a secret.
 pub fn are_text(file: &Table) -> Result<(), ConfigError> {
     let users = file.get("users").and_then(Value::as_array);
     for (number, user) in (1..).zip(users.into_iter().flatten()) {
         let fields = user.as_table().into_iter().flatten();
         if let Some((key, _)) = fields.into_iter().find(|(_, value)| !value.is_str()) {
-            let what = format!("its {key} is no text; write it in quotes: {key} = \"...\"");
+            let what = format!("its {key} is not a string; put it in quotes: {key} = \"...\"");
             return Err(ConfigError::User { number, what });
         }
     }
     Ok(())
 }
 
-/// The error names the user by number, from 1, and never contains a secret.
+/// The error identifies the user by its 1-based number, and never contains a secret.
 pub fn check(users: &[User], root: Option<&str>) -> Result<(), (usize, String)> {
     let mut keys: BTreeMap<&str, usize> = BTreeMap::new();
     let mut owners: BTreeMap<String, (String, &str)> = BTreeMap::new();
@@ -97,11 +98,11 @@ pub fn check(users: &[User], root: Option<&str>) -> Result<(), (usize, String)> 
             );
         }
         if root == Some(user.access_key.as_str()) {
-            return refuse(format!("its access-key {} is root's", user.access_key));
+            return refuse(format!("its access-key {} is the root user's", user.access_key));
         }
         if let Some(first) = keys.insert(&user.access_key, at) {
             return refuse(format!(
-                "its access-key {} is that of user {first} already",
+                "its access-key {} is already used by user {first}",
                 user.access_key
             ));
         }
@@ -114,14 +115,14 @@ pub fn check(users: &[User], root: Option<&str>) -> Result<(), (usize, String)> 
                 "its canonical-id must be 1 to 128 letters, digits or any of `-_.@+`".into(),
             );
         }
-        // Buckets that were created without users have such owners.
+        // Buckets created without a user have owner IDs of this form.
         if id.len() == 64 && id.starts_with(&"0".repeat(48)) {
-            return refuse(format!("its canonical-id {id} is that of a tenant"));
+            return refuse(format!("its canonical-id {id} is reserved for a tenant"));
         }
         let tenant = user.tenant_name();
         if !is_word(&tenant) || tenant == DEMO_TENANT {
             return refuse(format!(
-                "`{tenant}` cannot be its tenant: write 1 to 128 letters, digits or any of `-_.@+`, and not `{}`",
+                "`{tenant}` is not a valid tenant: use 1 to 128 letters, digits or any of `-_.@+`, and not `{}`",
                 DEMO_TENANT
             ));
         }
@@ -131,19 +132,19 @@ pub fn check(users: &[User], root: Option<&str>) -> Result<(), (usize, String)> 
             && other != same
         {
             return refuse(format!(
-                "canonical-id {id} stands there twice, with another tenant or display-name"
+                "canonical-id {id} is used twice, with a different tenant or display-name"
             ));
         }
     }
     Ok(())
 }
 
-/// Whether a key can stand in a signature's scope.
+/// Whether the text is valid as the access key in a signature's credential scope.
 pub fn is_access_key(text: &str) -> bool {
     text.len() >= 3 && is_word(text)
 }
 
-/// Whether it can name a user, a tenant or a policy.
+/// Whether the text is a valid user, tenant or policy name.
 pub fn is_word(text: &str) -> bool {
     let fits = |c: char| c.is_ascii_alphanumeric() || "-_.@+".contains(c);
     (1..=128).contains(&text.len()) && text.chars().all(fits)

@@ -1,8 +1,9 @@
-//! Types of single settings: addresses, secrets and choices, and how they are written in files, variables and flags.
+//! Value types for settings (addresses, secrets and enumerations), and their syntax in files,
+//! variables and flags.
 //!
 //! Always true:
-//! * what `Display` writes, `FromStr` reads back;
-//! * a `Secret` never prints itself, not in `Debug` and not through serde.
+//! * `FromStr` parses everything that `Display` writes;
+//! * a `Secret` is never revealed by `Debug` or serde.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -47,7 +48,7 @@ impl FromStr for ListenAddr {
             .ok_or_else(|| format!("`{text}` has no port; write it as 127.0.0.1:9000"))?;
         let port: u16 = port
             .parse()
-            .map_err(|_| format!("`{port}` is no port (0 to 65535)"))?;
+            .map_err(|_| format!("`{port}` is not a valid port (0 to 65535)"))?;
         let ip = match host {
             "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             "localhost" => IpAddr::V4(Ipv4Addr::LOCALHOST),
@@ -56,7 +57,7 @@ impl FromStr for ListenAddr {
                 .trim_end_matches(']')
                 .parse()
                 .map_err(|_| {
-                    format!("`{host}` is no IP address; use one of this machine's, or localhost")
+                    format!("`{host}` is not an IP address; use one of this machine's addresses, or localhost")
                 })?,
         };
         Ok(ListenAddr(SocketAddr::new(ip, port)))
@@ -77,7 +78,7 @@ impl Secret {
         Secret(SecretString::from(text.into()))
     }
 
-    /// The caller makes sure that it is neither logged nor shown.
+    /// The caller must neither log nor display the value.
     pub fn expose(&self) -> &str {
         self.0.expose_secret()
     }
@@ -117,9 +118,9 @@ pub enum Engine {
     Native,
     /// Everything in memory, rebuilt from checkpoint and log at every start.
     Memory,
-    /// sled, under an overlay in memory.
+    /// sled, with a memtable in front of it.
     Sled,
-    /// RocksDB, under an overlay in memory; only in builds with the feature `rocksdb`.
+    /// RocksDB, with a memtable in front of it. Only in builds with the `rocksdb` feature.
     Rocksdb,
 }
 
@@ -135,20 +136,20 @@ pub enum Fsync {
     Never,
 }
 
-/// What a server does for its cluster.
+/// A server's role in its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Role {
-    /// It stores data.
+    /// Stores data.
     #[default]
     Node,
-    /// It serves clients, and keeps nothing.
+    /// Serves clients and stores nothing.
     Gateway,
 }
 
 /// Where the certificate of the ports comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum TlsMode {
-    /// From `tls-cert` and `tls-key`; without them the ports speak plain http.
+    /// From `tls-cert` and `tls-key`. Without them, the ports use plain HTTP.
     #[default]
     Files,
     /// Signed by a local CA.
@@ -175,7 +176,8 @@ pub enum MinioPolicyDialect {
     Aws,
 }
 
-/// A choice is one word of a fixed list. The error for another word shows the list.
+/// Parses and prints an enum as one of a fixed list of words. The error for any other word shows
+/// the list.
 macro_rules! words {
     ($type:ident { $($word:literal => $variant:ident),+ $(,)? }) => {
         impl FromStr for $type {
@@ -247,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn listen_address_knows_whether_others_can_reach_it() {
+    fn listen_address_detects_loopback() {
         let parsed = |text: &str| text.parse::<ListenAddr>().unwrap();
         assert!(parsed("127.0.0.1:9000").is_loopback());
         assert!(parsed("localhost:9000").is_loopback());

@@ -1,4 +1,5 @@
-//! The calls of the key-value API, one function each. They read a message, call `crate::kv`, and write a message.
+//! One function per key-value RPC. Each reads a message, calls `crate::kv`, and builds the
+//! response.
 
 use bytes::Bytes;
 use minikv_proto::kv::{
@@ -14,9 +15,10 @@ use crate::http::kv::told::Touched;
 use crate::kv::{self, KeyName, Refused, Why};
 use crate::ops;
 
-/// The longest value that a message takes. A write of one that is longer is refused, because its message is.
+/// The largest value that fits in a message. Writes of larger values are rejected by the message
+/// size limit.
 const MAX_VALUE: u64 = 16 << 20;
-/// Bytes of the values of several keys. With the names of 1000 keys it is a message of 4 MiB.
+/// Total value size of a multi-key read. With 1000 key names, the message is 4 MiB.
 const MAX_READ: u64 = 11 << 18;
 
 type Done<T> = Result<T, Refusal>;
@@ -34,7 +36,7 @@ pub async fn get(call: Call, asked: GetRequest) -> Done<GetResponse> {
             let found = kv::get(call.ops(), &call.caller, get).await?;
             let size = found.head.size;
             if size > MAX_VALUE {
-                let what = format!("{name} has {size} bytes, and a message takes {MAX_VALUE}");
+                let what = format!("{name} has {size} bytes, which exceeds the message limit of {MAX_VALUE}");
                 let refused = Refused::new(Why::TooLarge, what);
                 return Err(refused.fix(format!("GET /kv/v1/{name} over HTTP")).into());
             }
@@ -109,8 +111,8 @@ pub async fn renew(call: Call, asked: RenewRequest) -> Done<RenewResponse> {
         Some(Lasts::TtlMs(ms)) => ttl(Some(ms))?,
         Some(Lasts::ForEver(true)) => None,
         _ => {
-            let what = "a renewal says for how long";
-            return Err(Refused::invalid(what).fix("ttl_ms, or for_ever").into());
+            let what = "a renewal must specify a duration";
+            return Err(Refused::invalid(what).fix("set ttl_ms or for_ever").into());
         }
     };
     let replaces = replaces(asked.condition)?;

@@ -1,6 +1,7 @@
-//! Reads a message that has a sensible number of fields.
+//! Decodes a message, limiting its number of fields.
 //!
-//! An empty item takes two bytes on the wire and over a hundred in memory: without this, a message of 16 MiB could take a gigabyte.
+//! An empty item takes two bytes on the wire but over a hundred in memory, so without the limit a
+//! 16 MiB message could use a gigabyte.
 
 use std::marker::PhantomData;
 
@@ -10,7 +11,7 @@ use prost::{DecodeError, Message};
 use tonic::Status;
 use tonic::codec::{DecodeBuf, Decoder};
 
-/// A batch has 1000 writes.
+/// A batch has at most 1000 writes.
 const MAX_FIELDS: usize = 10_000;
 
 pub struct Counted<M>(PhantomData<M>);
@@ -55,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_of_empty_items_is_refused_before_they_take_memory() {
+    fn message_with_too_many_fields_is_rejected_before_decoding() {
         let with = |items: usize| {
             let request = BatchRequest {
                 writes: vec![Write::default(); items],

@@ -1,6 +1,6 @@
-//! `grpc.health.v1.Health`: whether this server is ready, as `/readyz` says it.
+//! `grpc.health.v1.Health`: reports whether this server is ready, like `/readyz`.
 //!
-//! Always true: it needs no key, and says yes or no.
+//! Always true: it requires no authentication, and reports only serving or not serving.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::http::health::{Probes, is_ready};
 
-/// Names of services that can be asked for. Without one it is the whole server.
+/// The service names that can be checked. The empty name means the whole server.
 const NAMES: [&str; 2] = ["", "minikv.kv.v1.KeyValue"];
-/// Between two looks for those who want to hear of changes.
+/// How often readiness is polled for `Watch` clients.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Of them: anybody may be one.
+/// Limited because watchers are unauthenticated.
 const MAX_WATCHERS: usize = 1_000;
 
 pub struct Readiness {
@@ -50,7 +50,7 @@ fn known(asked: &Request<HealthCheckRequest>) -> Result<(), Status> {
     let name = &asked.get_ref().service;
     match NAMES.contains(&name.as_str()) {
         true => Ok(()),
-        false => Err(Status::not_found(format!("there is no service {name}"))),
+        false => Err(Status::not_found(format!("unknown service {name}"))),
     }
 }
 
@@ -61,7 +61,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// `None`: the server stops, and the client has heard it.
+    /// Returns `None` once the server is shutting down and the client has been notified.
     async fn next(&mut self) -> Option<HealthCheckResponse> {
         while self.last == Some(now(&self.probes)) {
             if self.probes.is_stopping() {
@@ -92,7 +92,7 @@ impl Health for Readiness {
     ) -> Result<Response<Self::WatchStream>, Status> {
         known(&asked)?;
         let place = self.places.clone().try_acquire_owned();
-        let too_many = |_| Status::resource_exhausted("too many clients watch: call Check instead");
+        let too_many = |_| Status::resource_exhausted("too many watchers; call Check instead");
         let watcher = Watcher {
             probes: self.probes.clone(),
             last: None,

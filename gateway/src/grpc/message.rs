@@ -1,7 +1,7 @@
-//! Messages of the .proto file as the API's own types, and the other way round.
+//! Converts between protobuf messages and the key-value API's own types.
 //!
-//! Always true: a condition or a write that says nothing is refused. A client of a later version may have said something that this server does
-//! not know.
+//! Always true: an empty condition or write is rejected, because a newer client may have sent a
+//! variant that this server does not know.
 
 use std::time::Duration;
 
@@ -23,14 +23,14 @@ fn must(condition: wire::Condition) -> Result<KeyMust, Refused> {
     match condition.must {
         Some(Must::HaveRevision(text)) => {
             let revision = Revision::parse(&text).ok_or_else(|| {
-                Refused::invalid("`have_revision` is not 16 hex digits, as answers have it")
+                Refused::invalid("`have_revision` must be 16 hex digits, as returned in responses")
             })?;
             Ok(KeyMust::HaveRevision(revision))
         }
         Some(Must::BePresent(true)) => Ok(KeyMust::BePresent),
         Some(Must::BePresent(false)) => Ok(KeyMust::BeAbsent),
         None => Err(Refused::invalid(
-            "a condition has `have_revision` or `be_present`",
+            "a condition must have `have_revision` or `be_present`",
         )),
     }
 }
@@ -82,12 +82,12 @@ pub fn writes(writes: Vec<wire::Write>) -> Result<Vec<kv::Write>, Refusal> {
             name: KeyName::parse(&key)?,
             change: kv::Change::Delete,
         }),
-        None => Err(Refused::invalid("a write has `put` or `delete`")),
+        None => Err(Refused::invalid("a write must have `put` or `delete`")),
     };
     each("writes", writes, write)
 }
 
-/// Names the item that cannot be read.
+/// Converts each item. The error names the invalid one.
 fn each<T, U>(
     list: &str,
     items: Vec<T>,
@@ -112,7 +112,7 @@ impl From<kv::Item> for wire::Item {
     }
 }
 
-/// `is_known`: it is proven who makes the call.
+/// `is_known`: whether the caller is authenticated.
 pub fn outcome(outcome: kv::Outcome, is_known: bool) -> wire::Outcome {
     match outcome {
         Ok(made) => wire::Outcome {
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_condition_that_says_nothing_is_refused() {
+    fn empty_condition_is_rejected() {
         let of = |must| replaces(Some(wire::Condition { must }));
         let revision = "00000000002a1000";
         assert_eq!(

@@ -2,15 +2,17 @@
 //!
 //! ```text
 //!   /minikv.kv.v1.KeyValue/…        `calls`: the same functions as `http/kv` calls
-//!   /grpc.health.v1.Health/…        `health`: open to everybody, as /readyz
-//!   /grpc.reflection.v1…/…          the .proto files of this list: open to everybody
+//!   /grpc.health.v1.Health/…        `health`: public, like /readyz
+//!   /grpc.reflection.v1…/…          the .proto files of these services: public
 //! ```
 //! Always true:
-//! * a call is refused for the same reasons, in the same words and with the same code as over HTTP (`status`);
-//! * it is known who asks before the message is read, and strangers get little room for theirs;
-//! * no answer but that of a Get is longer than 4 MiB, which clients take without being told to.
+//! * a call is rejected for the same reasons, and with the same message and code, as over HTTP
+//!   (`status`);
+//! * the caller is authenticated before the message is read, and anonymous callers get a small size
+//!   limit;
+//! * only a Get response can exceed 4 MiB, the default limit of clients.
 //!
-//! Elsewhere: HTTP/2 (`serve/http2`); places, measuring and the audit trail (`serve/kv_port`).
+//! Elsewhere: HTTP/2 (`serve/http2`); admission, metrics and the audit trail (`serve/kv_port`).
 
 mod calls;
 mod counted;
@@ -49,16 +51,16 @@ use counted::Counted;
 use health::Readiness;
 use status::status_of;
 
-/// Before the name of a call.
+/// The path prefix of the key-value RPCs.
 const KEYS: &str = "/minikv.kv.v1.KeyValue/";
-/// Of a question about health or for a .proto file.
+/// Size limit for health and reflection requests.
 const MAX_QUESTION: usize = 16 << 10;
 
 /// All services of the port.
 #[derive(Clone)]
 pub struct Services {
     state: Arc<HttpState>,
-    /// Those that need no key, and tell nothing of the store.
+    /// The services that need no authentication and reveal nothing about the store.
     open: Router,
 }
 
@@ -70,8 +72,8 @@ impl Services {
                 .register_encoded_file_descriptor_set(DESCRIPTORS)
                 .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         };
-        let readable = "these files are part of the program";
-        // Older clients ask the one before the last.
+        let readable = "the embedded protobuf descriptors are valid";
+        // Older clients use v1alpha.
         let (v1, v1alpha) = (files().build_v1(), files().build_v1alpha());
         let v1 = v1.expect(readable).max_decoding_message_size(MAX_QUESTION);
         let v1alpha = v1alpha.expect(readable);
@@ -92,7 +94,8 @@ impl Services {
         path.starts_with(KEYS)
     }
 
-    /// Answers a call of the key-value API. The answer has the status that it would have over HTTP, for whoever counts and records it.
+    /// Serves a key-value RPC. The response carries its equivalent HTTP status, for metrics and the
+    /// audit trail.
     pub async fn keys(&self, request: Request<Body>) -> Response<Body> {
         let state = self.state.clone();
         let path = request.uri().path();
@@ -114,27 +117,28 @@ impl Services {
         }
     }
 
-    /// Answers any other call.
+    /// Serves all other RPCs.
     pub async fn open(&self, request: Request<Body>) -> Response<Body> {
         let answered = self.open.clone().oneshot(request).await;
         answered.unwrap_or_else(|never| match never {})
     }
 }
 
-/// Whether a request that came over HTTP/2 is a call of gRPC.
+/// Whether an HTTP/2 request is a gRPC call.
 pub fn is_call(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).map(|kind| kind.as_bytes());
     let rest = kind.and_then(|kind| kind.strip_prefix(b"application/grpc"));
-    // `application/grpc-web` is another protocol.
+    // `application/grpc-web` is a different protocol.
     rest.is_some_and(|rest| matches!(rest, [] | [b'+' | b';', ..]))
 }
 
 fn no_such_call(path: &str) -> Response<Body> {
-    let what = format!("there is no call {path} here");
+    let what = format!("unknown method {path}");
     Status::unimplemented(what).into_http()
 }
 
-/// A refusal of a call, with its status over HTTP. `is_known`: it is proven who makes it.
+/// Builds an error response with its equivalent HTTP status. `is_known`: whether the caller is
+/// authenticated.
 pub fn refused(refusal: Refusal, is_known: bool) -> Response<Body> {
     let over_http = refusal.status;
     let status = status_of(refusal, is_known);
@@ -143,13 +147,13 @@ pub fn refused(refusal: Refusal, is_known: bool) -> Response<Body> {
     response
 }
 
-/// The answer as it is sent: gRPC has a status of its own, and that of HTTP is always 200.
+/// Prepares a response for sending: gRPC has its own status, so the HTTP status is always 200.
 pub fn sent(mut response: Response<Body>) -> Response<Body> {
     *response.status_mut() = StatusCode::OK;
     response
 }
 
-/// A call of the key-value API, once it is known who makes it.
+/// A key-value RPC whose caller has been identified.
 struct Call {
     state: Arc<HttpState>,
     caller: Caller,
@@ -161,19 +165,19 @@ impl Call {
         &self.state.operations
     }
 
-    /// The key that the call is about.
+    /// Parses and records the key that the call addresses.
     fn about(&self, key: &str) -> Result<KeyName, Refused> {
         let name = KeyName::parse(key)?;
         self.told.lock().name = Some(name.clone());
         Ok(name)
     }
 
-    /// Whether it is proven who makes it.
+    /// Whether the caller is authenticated.
     fn is_known(&self) -> bool {
         self.caller.role != Role::Nobody
     }
 
-    /// The call is about this bucket.
+    /// Records the bucket that the call addresses.
     fn in_bucket(&self, bucket: &str) {
         self.told.lock().name = Some(KeyName {
             bucket: bucket.to_owned(),
@@ -181,13 +185,13 @@ impl Call {
         });
     }
 
-    /// The keys that it has changed, or was refused.
+    /// Records the keys that the call changed or was denied access to.
     fn touched(&self, each: Vec<Touched>) {
         self.told.lock().each = each;
     }
 }
 
-/// Answers a call with one message. `api`: the name of the operation in S3, for the audit trail and metrics.
+/// Serves a unary RPC. `api` is the S3 operation name, for the audit trail and metrics.
 async fn with_one<Asked, Answer, F>(
     state: Arc<HttpState>,
     request: Request<Body>,
@@ -206,7 +210,7 @@ where
     answered.await
 }
 
-/// Answers any call.
+/// Serves a unary or streaming RPC.
 async fn answered<Asked, F>(
     state: Arc<HttpState>,
     request: Request<Body>,
@@ -247,7 +251,7 @@ where
     response
 }
 
-/// The only message of a request.
+/// Reads the request's single message.
 async fn received<M: Message + Default + 'static>(
     parts: &Parts,
     body: Body,
@@ -256,17 +260,17 @@ async fn received<M: Message + Default + 'static>(
     let encoding = parts.headers.get("grpc-encoding");
     if encoding.is_some_and(|encoding| encoding != "identity") {
         let status = StatusCode::NOT_IMPLEMENTED;
-        let what = "compressed messages are not taken: turn the client's compression off";
+        let what = "compressed messages are not supported; disable compression in the client";
         return Err(Refusal::new(status, "NotImplemented", what));
     }
     let mut messages = Streaming::<M>::new_request(Counted::default(), body, None, Some(most));
     let unread = |status: Status| match status.code() {
         tonic::Code::OutOfRange => {
             let what = format!("the message is longer than {} KiB", most >> 10);
-            Refused::new(Why::TooLarge, what).fix("PUT long values over HTTP")
+            Refused::new(Why::TooLarge, what).fix("PUT large values over HTTP")
         }
         _ => {
-            let what = format!("the message cannot be read: {}", status.message());
+            let what = format!("cannot read the message: {}", status.message());
             Refused::new(Why::Incomplete, what)
         }
     };
@@ -274,11 +278,11 @@ async fn received<M: Message + Default + 'static>(
     let another = messages.message().await.map_err(unread)?;
     match (message, another) {
         (Some(message), None) => Ok(message),
-        _ => Err(Refusal::invalid("this call takes one message")),
+        _ => Err(Refusal::invalid("this method expects exactly one message")),
     }
 }
 
-/// An answer of any number of messages.
+/// Builds a response from a stream of messages.
 fn streamed<M: Message + 'static>(
     messages: impl Stream<Item = Result<M, Status>> + Send + 'static,
 ) -> Response<Body> {
@@ -296,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_protocols_are_no_calls() {
+    fn other_content_types_are_not_grpc_calls() {
         let is = |kind: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(CONTENT_TYPE, kind.parse().unwrap());

@@ -1,8 +1,9 @@
-//! Refusals as gRPC says them.
+//! Converts errors to gRPC statuses.
 //!
 //! Always true:
-//! * code and words are those that the same call has over HTTP;
-//! * UNAVAILABLE means that nothing was done: clients repeat such a call by themselves. A write that may have happened is UNKNOWN.
+//! * the code and message are the same as for the equivalent HTTP call;
+//! * UNAVAILABLE means that nothing was changed, because clients retry it automatically. A write
+//!   that may have been applied is UNKNOWN.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use tonic::metadata::MetadataMap;
@@ -11,14 +12,14 @@ use tonic::{Code, Status};
 use crate::http::kv::Refusal;
 use crate::kv::Why;
 
-/// Those that programs read. proto/minikv/kv.proto says what they mean.
+/// Machine-readable metadata, documented in proto/minikv/kv.proto.
 const CODE: HeaderName = HeaderName::from_static("minikv-code");
 const REVISION: HeaderName = HeaderName::from_static("minikv-revision");
 const AT: HeaderName = HeaderName::from_static("minikv-at");
-/// After this time, clients that repeat calls by themselves do so.
+/// How long clients that retry automatically should wait.
 const RETRY: HeaderName = HeaderName::from_static("grpc-retry-pushback-ms");
 
-/// `is_known`: it is proven who makes the call.
+/// `is_known`: whether the caller is authenticated.
 pub fn code_of(refusal: &Refusal, is_known: bool) -> Code {
     match refusal.status {
         StatusCode::FORBIDDEN if !is_known => Code::Unauthenticated,
@@ -36,7 +37,7 @@ pub fn code_of(refusal: &Refusal, is_known: bool) -> Code {
     }
 }
 
-/// What happened, and what helps.
+/// Joins the error message and the suggested fix.
 pub fn words(message: &str, fix: Option<&str>) -> String {
     match fix {
         None => message.to_owned(),
@@ -74,9 +75,9 @@ mod tests {
         status_of(Refused::new(why, "what").fix("ä").into(), true)
     }
 
-    /// Clients repeat what is UNAVAILABLE, so it must mean that nothing was done.
+    /// Clients retry on UNAVAILABLE, so it must mean that nothing was changed.
     #[test]
-    fn only_what_was_not_done_is_unavailable() {
+    fn unavailable_is_used_only_when_nothing_was_changed() {
         for why in [Why::NotDone, Why::SlowDown] {
             let status = status(why);
             assert_eq!(status.code(), Code::Unavailable);
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_tells_what_is_there() {
+    fn failed_condition_reports_the_current_revision() {
         let revision = Revision::parse("00000000002a1000").unwrap();
         for (current, said) in [
             (Current::Revision(revision), Some("00000000002a1000")),

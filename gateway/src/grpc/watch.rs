@@ -1,4 +1,4 @@
-//! `Watch`: changes of keys as a stream of messages.
+//! `Watch`: streams key changes as messages.
 //!
 //! Elsewhere: what an event is, and when a watch ends (`crate::kv::Watch`).
 
@@ -15,7 +15,7 @@ use crate::http::kv::Refusal;
 use crate::kv::{Event, EventKind, Events, Watch};
 use crate::ops::Endless;
 
-/// Answers at once. The stream goes on until the client has enough, or the watch ends.
+/// Responds immediately. The stream continues until the client cancels it or the watch ends.
 pub async fn watch(call: Call, asked: WatchRequest) -> Result<Response<Body>, Refusal> {
     call.in_bucket(&asked.bucket);
     let ops = call.ops().clone();

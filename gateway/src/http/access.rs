@@ -1,13 +1,14 @@
-//! Decides who may use more of the HTTP port than the health probes.
+//! Authenticates and authorizes requests to the HTTP port, other than health probes.
 //!
 //! ```text
-//!   signature, token or session of the console ── still true? ── root: everything     user of the directory: what its policies allow (`actions`)     others: nothing
+//!   signature, token or console session ── still valid? ── root: everything     directory user: what its policies allow (`actions`)     others: nothing
 //! ```
 //! Always true:
-//! * a token (`auth::bearer`) is taken over TLS or from this machine: elsewhere others could read it on its way;
-//! * "this machine" means a loopback address without headers of a proxy: behind a proxy on this machine every client
-//!   would look local;
-//! * the signature of a request covers its whole body, which is small here.
+//! * a token (`auth::bearer`) is accepted only over TLS or from this machine, because it could
+//!   otherwise be intercepted;
+//! * "this machine" means a loopback address without proxy headers, because every client behind a
+//!   local proxy would look local;
+//! * a request's signature covers its whole body, which is small on this port.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -42,7 +43,7 @@ use crate::tenancy::identity::{Identities, NotConfirmed};
 
 pub(super) const MAX_BODY_BYTES: usize = 1 << 20;
 
-/// What these make lets a machine in for longer than a token is good.
+/// These routes admit a machine for longer than a token is valid.
 const INVITES: [&str; 3] = [
     "/admin/v1/cluster/token",
     "/admin/v1/cluster/initial-nodes",
@@ -62,16 +63,16 @@ pub(super) fn client_address(extensions: &Extensions) -> Option<IpAddr> {
         .map(|address| address.to_canonical())
 }
 
-/// Who has signed a request of this port, as an extension of the request and of its answer.
+/// The authenticated caller, stored as an extension of the request and of its response.
 #[derive(Clone, Debug)]
 pub struct Administrator {
     pub who: Arc<Principal>,
-    /// Whether it may do this to all tenants.
+    /// Whether the caller may perform this action on all tenants.
     all_tenants: bool,
 }
 
 impl Administrator {
-    /// For the audit trail, of a request that is no administrator's.
+    /// Identifies the caller of a non-admin request, for the audit trail.
     pub(super) fn named(who: Arc<Principal>) -> Administrator {
         Administrator {
             who,
@@ -86,22 +87,22 @@ impl Administrator {
         }
     }
 
-    /// The tenant at which it ends. `None`: it may do this to all.
+    /// The tenant that the caller is limited to. `None` means all tenants.
     pub fn only(&self) -> Option<TenantId> {
         (!self.all_tenants).then_some(self.who.tenant)
     }
 }
 
-/// Checks signed requests, tokens, and those for the metrics.
+/// Verifies signatures, bearer tokens and metrics tokens.
 pub struct Gate {
     keys: Arc<KeyStore>,
-    /// `None`: the directory cannot be asked yet, and only the keys above pass.
+    /// `None` while the directory is not available yet; only `keys` are accepted then.
     identities: Option<Identities>,
     tls: bool,
     tokens: Tokens,
 }
 
-/// An error code, and words for people.
+/// An error code and a message.
 pub(super) type Refused = (&'static str, String);
 
 impl Gate {
@@ -114,7 +115,7 @@ impl Gate {
         }
     }
 
-    /// Lets users of the directory in, too. `tls`: whether the port speaks it.
+    /// Also admits users from the directory. `tls`: whether the port uses TLS.
     pub fn with_identities(self, identities: Identities, tls: bool) -> Gate {
         Gate {
             identities: Some(identities),
@@ -155,13 +156,13 @@ impl Gate {
         let invites = route.is_some_and(|route| INVITES.contains(&route.as_str()));
         if who.session.is_some() && invites && parts.method == Method::POST {
             return Err(denied(
-                "a token may not invite machines, because they would outlast it: sign this request with the root key",
+                "a token cannot be used to invite machines, because their access would outlive it; sign this request with the root key",
             ));
         }
         let is_backup = route.is_some_and(|route| route.as_str().starts_with(backups::ROUTE));
         if is_backup && (who.session.is_some() || !self.is_private(parts)) {
             return Err(denied(
-                "a backup has every secret of the store: ask for it with the root key itself, over https or on the machine of a node",
+                "a backup contains all of the store's secrets; request it with the root key itself, over HTTPS or from a node's own machine",
             ));
         }
         let all_tenants = may(actions::of_all_tenants(action));
@@ -182,7 +183,7 @@ impl Gate {
         Ok(Administrator { who, all_tenants })
     }
 
-    /// What is true now of somebody who has proven who they are.
+    /// Returns the current state of an authenticated principal.
     pub(super) async fn confirm(&self, who: &Arc<Principal>) -> Result<Arc<Principal>, Refused> {
         let confirmed = match &self.identities {
             Some(identities) => identities.confirm_now(who).await,
@@ -231,7 +232,7 @@ impl Gate {
         let proof = proof.await.map_err(|cause| match cause {
             AuthError::Token => (
                 "InvalidToken",
-                "temporary credentials are good for S3 alone; sign with the access key that they were made from".to_owned(),
+                "temporary credentials are valid only for S3; sign with the access key that they were derived from".to_owned(),
             ),
             cause => refused(&cause),
         })?;
@@ -247,8 +248,9 @@ impl Gate {
         Ok(proof.principal)
     }
 
-    /// Whether nobody else can read what a request brings: it came over TLS, or from this machine. Who has asked `localhost` is on this machine,
-    /// too, also if the request came through a container's port or a tunnel. Whoever says so falsely gives away a secret of their own.
+    /// Whether the request is safe from eavesdropping: it came over TLS or from this machine. A
+    /// request addressed to `localhost` counts as local even if it came through a container port or
+    /// a tunnel. A client that lies about this only exposes its own secret.
     pub fn is_private(&self, parts: &Parts) -> bool {
         let peer = parts.extensions.get::<Peer>();
         let is_loopback = peer.is_some_and(|peer| peer.0.ip().to_canonical().is_loopback());
@@ -264,11 +266,10 @@ impl Gate {
     ) -> Result<Arc<Principal>, Refused> {
         if !self.is_private(parts) {
             return Err(denied(
-                "a token is taken over https or from this machine alone, because others can read it on its way: start the server \
-                 with --tls auto, sign the request instead, and rotate the key of this token",
+                "tokens are accepted only over HTTPS or from this machine, because they could be intercepted; start the server with --tls auto or sign the request instead, and rotate this token's key",
             ));
         }
-        // Refuses a second signature in the URL.
+        // Reject a second signature in the URL.
         claim::version(&parts.headers, query).map_err(|cause| refused(&AuthError::from(cause)))?;
         let who = self.verify(|keys| bearer::authenticate(audience, token, keys, now));
         who.await.map_err(|cause| match cause {
@@ -279,7 +280,7 @@ impl Gate {
             }
             AuthError::Token => (
                 "InvalidToken",
-                "the token is no token of this port, or its key was rotated; make a new one with: minikv access-key token"
+                "the token is not valid for this port, or its key was rotated; create a new one with: minikv access-key token"
                     .to_owned(),
             ),
             cause => refused(&cause),
@@ -297,7 +298,7 @@ impl Gate {
     }
 }
 
-/// Whether somebody may do this to the server itself.
+/// Whether the caller may perform this action on the server itself.
 pub(super) fn may(caller: &auth::Caller, action: Action) -> bool {
     match caller.role {
         Role::Root => true,
@@ -339,14 +340,14 @@ pub async fn signed(State(state): State<Arc<HttpState>>, request: Request, next:
     }
 }
 
-/// Lets a request pass whose signer may do what it asks for, and tells it who that is.
+/// Admits a request if its caller is authorized, and attaches the caller's identity.
 pub async fn admit(gate: &Gate, request: Request) -> Result<Request, Response> {
     let (mut parts, body) = request.into_parts();
     let Ok(body) = to_bytes(body, MAX_BODY_BYTES).await else {
         return Err(refusal(
             StatusCode::BAD_REQUEST,
             "EntityTooLarge",
-            "the body is larger than 1 MiB, or was cut off",
+            "the body is larger than 1 MiB, or was truncated",
         ));
     };
     match gate.check(&parts, &body, now()).await {
@@ -387,7 +388,7 @@ pub async fn local_or_signed(
     }
 }
 
-/// Whether a request comes from this machine, and from nobody behind a proxy here.
+/// Whether a request comes directly from this machine, not through a local proxy.
 pub fn is_local(peer: SocketAddr, headers: &HeaderMap) -> bool {
     let proxied = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
     peer.ip().to_canonical().is_loopback()
@@ -440,7 +441,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_root_key_opens_the_admin_port() {
+    async fn admin_port_requires_a_valid_root_signature() {
         let keys = KeyStore::new();
         keys.put("ROOT", "right", Principal::root("ROOT"));
         let gate = Gate::new(Arc::new(keys), Tokens::of("ROOT", "right"));
@@ -460,7 +461,7 @@ mod tests {
             code(&signed("right", "minikv", EMPTY_SHA256), b"another body").await,
             Err("AccessDenied")
         );
-        // A request that was signed for S3 must not be good here.
+        // A request signed for S3 must not be accepted here.
         assert!(
             code(&signed("right", "s3", EMPTY_SHA256), b"")
                 .await
@@ -480,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_taken_where_nobody_else_can_read_it() {
+    fn secrets_are_accepted_only_over_tls_or_locally() {
         let gate = Gate::new(Arc::default(), Tokens::of("ROOT", "right"));
         let from = |peer: Option<&str>| {
             let (mut parts, ()) = axum::http::Request::get("/").body(()).unwrap().into_parts();
@@ -510,7 +511,7 @@ mod tests {
             .collect()
     }
 
-    /// A reverse proxy on this machine must not open the metrics to everybody.
+    /// A local reverse proxy must not make the metrics public.
     #[test]
     fn proxied_request_is_not_local() {
         let here: SocketAddr = "127.0.0.1:5000".parse().unwrap();

@@ -1,12 +1,13 @@
-//! Who may use which route of `/admin/v1/`: the action that a caller's policies must allow.
+//! Maps each `/admin/v1/` route to the action that the caller's policies must allow.
 //!
-//! Always true: a route that is not in this table is for the root key alone. So a new one that is forgotten here opens nothing.
+//! Always true: a route that is not in this table requires the root key, so forgetting to add a new
+//! route exposes nothing.
 
 use http::Method;
 
 use crate::auth::action::Action;
 
-/// Method, route as the router has it, action.
+/// Method, route pattern and action.
 pub const ROUTES: &[(Method, &str, Action)] = &[
     (Method::GET, "/admin/v1/status", Action::ReadStatus),
     (Method::GET, "/admin/v1/upkeep/{task}", Action::ReadStatus),
@@ -57,7 +58,7 @@ pub const ROUTES: &[(Method, &str, Action)] = &[
         "/admin/v1/requests/{request}",
         Action::ReadAudit,
     ),
-    // It tells of the records of all tenants.
+    // The result covers the records of all tenants.
     (Method::GET, "/admin/v1/audit/verify", Action::ManageTenants),
     (Method::GET, "/admin/v1/usage", Action::ReadUsage),
     (Method::GET, "/admin/v1/usage/history", Action::ReadUsage),
@@ -141,31 +142,31 @@ pub const ROUTES: &[(Method, &str, Action)] = &[
     ),
 ];
 
-/// For everybody with a key.
+/// Routes open to any authenticated caller.
 pub const OF_ALL: &[&str] = &["/admin/v1/openapi.json"];
 
-/// For the root key alone.
+/// Routes that require the root key.
 pub const OF_ROOT: &[&str] = &[
-    // A backup has every object and every secret.
+    // A backup contains every object and every secret.
     "/admin/v1/backups",
     "/admin/v1/backups/{backup}",
     "/admin/v1/backups/{backup}/read",
-    // Whoever has a token can add a machine that reads everything.
+    // A join token lets its holder add a machine that can read everything.
     "/admin/v1/cluster/token",
     "/admin/v1/cluster/initial-nodes",
     "/admin/v1/cluster/gateway-tokens",
     "/admin/v1/cluster/gateway-tokens/{number}",
-    // Of all tenants.
+    // These span all tenants.
     "/admin/v1/buckets",
     "/admin/v1/buckets/{bucket}/compression",
-    // Whoever defines a target lets the server connect to an address.
+    // Defining a target makes the server connect to an address.
     "/admin/v1/targets",
     "/admin/v1/targets/{target}",
     "/admin/v1/targets/{target}/test",
     "/admin/v1/sites",
     "/admin/v1/sites/{site}",
     "/admin/v1/sites/{site}/test",
-    // Of all tenants.
+    // These span all tenants.
     "/admin/v1/replication",
     "/admin/v1/replication/{bucket}/resync",
 ];
@@ -177,7 +178,7 @@ pub fn of_route(method: &Method, route: &str) -> Option<Action> {
     found.map(|(_, _, action)| *action)
 }
 
-/// Whoever may do this, too, is answered about all tenants, and others about their own.
+/// The additional action that extends a caller's access from its own tenant to all tenants.
 pub fn of_all_tenants(action: Option<Action>) -> Action {
     match action {
         Some(Action::ReadUsage) => Action::ManageQuotas,
@@ -185,7 +186,7 @@ pub fn of_all_tenants(action: Option<Action>) -> Action {
     }
 }
 
-/// Whether a route is about one tenant's own affairs, if its caller ends there.
+/// Whether the action affects only the caller's tenant, if the caller is limited to it.
 pub fn is_of_tenant(action: Action) -> bool {
     matches!(
         action,
@@ -197,7 +198,7 @@ pub fn is_of_tenant(action: Action) -> bool {
 mod tests {
     use super::*;
 
-    /// Whoever adds a route says who may use it.
+    /// Every new route must declare who may use it.
     #[test]
     fn every_route_has_an_action_or_is_for_root() {
         let source = include_str!("mod.rs");
@@ -211,7 +212,7 @@ mod tests {
                 OF_ALL.contains(&route),
             ];
             let times = lists.into_iter().filter(|is_there| *is_there).count();
-            assert_eq!(times, 1, "{route} belongs into one of the lists above");
+            assert_eq!(times, 1, "{route} must be in exactly one of the lists above");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! `/admin/v1/status`: the state of the node as JSON, read by `minikv status` and by scripts.
 //!
-//! Always true: fields are added, and never renamed or removed. The test `names` keeps their names.
+//! Always true: fields are added, but never renamed or removed. The `names` test enforces this.
 
 use std::sync::Arc;
 
@@ -20,14 +20,14 @@ pub struct Status {
     pub version: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_version: Option<ClusterVersionStatus>,
-    /// Id of the node, in hexadecimal.
+    /// Node ID, in hexadecimal.
     pub node: String,
-    /// Number of this start.
+    /// Boot counter, incremented on each start.
     pub boot: u64,
     pub uptime_seconds: u64,
     pub ready: bool,
     pub checks: Vec<Check>,
-    /// Whether the disk has room for new objects.
+    /// Whether the disk has free space for new objects.
     pub room: bool,
     pub disk: Option<Disk>,
     pub log_bytes: u64,
@@ -37,10 +37,10 @@ pub struct Status {
     pub replayed_entries: u64,
     /// One line for each damaged item.
     pub damage: Vec<String>,
-    /// One line for each file that was repaired from its twin since the start.
+    /// One line for each file that was repaired from its mirror copy since startup.
     #[serde(default)]
     pub healed: Vec<String>,
-    /// What lifecycle rules did since the start.
+    /// Lifecycle rule activity since startup.
     #[serde(default)]
     pub lifecycle: Lifecycle,
     /// Background jobs that keep failing. They do not make the node unready.
@@ -77,23 +77,23 @@ impl FailingJob {
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Lifecycle {
-    /// Walks through a bucket with rules; each group walks by itself.
+    /// Number of scans of buckets that have rules. Each group scans independently.
     pub walks: u64,
-    /// End of the last walk, in ms since 1970; 0 before the first.
+    /// When the last scan ended, in ms since 1970; 0 before the first scan.
     pub last_walk_ms: u64,
-    /// Versions and uploads that walks checked.
+    /// Versions and uploads scanned.
     pub seen: u64,
     /// Objects that were deleted, or hidden behind a delete marker.
     pub expired_objects: u64,
     pub expired_noncurrent: u64,
-    /// Delete markers that hid nothing any more.
+    /// Delete markers that no longer hid any version.
     pub expired_markers: u64,
     pub aborted_uploads: u64,
-    /// Changed between the check and the removal, and kept.
+    /// Kept because they changed between the scan and the removal.
     pub overtaken: u64,
     /// Kept because of an object lock.
     pub protected: u64,
-    /// Left for the next walk.
+    /// Deferred to the next scan.
     pub waiting: u64,
     /// Buckets whose rules cannot be read. Nothing in them expires.
     pub trouble: Vec<String>,
@@ -116,14 +116,14 @@ pub struct Group {
     pub applied: u64,
     /// Index of the newest durable checkpoint.
     pub checkpoint: u64,
-    /// Keys whose newest version is no delete marker.
+    /// Keys whose newest version is not a delete marker.
     pub objects: u64,
-    /// Versions that are no delete markers.
+    /// Versions that are not delete markers.
     pub versions: u64,
     pub uploads: u64,
     /// Bytes of all versions and parts.
     pub bytes: u64,
-    /// Why the group does not answer, or only serves reads.
+    /// Why the group is unavailable or read-only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
 }

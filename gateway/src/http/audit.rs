@@ -1,4 +1,5 @@
-//! `/admin/v1/audit`: reads the audit trail. And adds to it what is changed, or refused, on this port.
+//! `/admin/v1/audit`: reads the audit trail. Also records this port's changes and denied requests
+//! in it.
 
 use std::sync::Arc;
 
@@ -29,14 +30,14 @@ fn answered<T: serde::Serialize>(found: Result<T, KvError>) -> Response {
 }
 
 fn turned_off() -> Response {
-    let why = "this server keeps no audit trail; start it with audit = true";
+    let why = "the audit trail is disabled on this server; start it with audit = true";
     refusal(StatusCode::CONFLICT, "NoAudit", why)
 }
 
 pub async fn search(by: By, Query(search): Query<Search>) -> Response {
     if search.last.is_some_and(|last| last > MAX_LAST) {
         let why = format!(
-            "the newest {MAX_LAST} records are given at most; minikv audit search --since 7d gives all"
+            "at most the newest {MAX_LAST} records can be requested; use minikv audit search --since 7d to get all records"
         );
         return refusal(StatusCode::BAD_REQUEST, "InvalidArgument", &why);
     }
@@ -53,7 +54,7 @@ pub async fn verify(State(state): State<Arc<HttpState>>) -> Response {
     }
 }
 
-/// Around the check of the signature, so that refusals are recorded, too.
+/// Wraps the signature check, so that denied requests are recorded too.
 pub async fn record(State(state): State<Arc<HttpState>>, request: Request, next: Next) -> Response {
     let Some(audit) = &state.audit else {
         return next.run(request).await;
@@ -67,7 +68,7 @@ pub async fn record(State(state): State<Arc<HttpState>>, request: Request, next:
     let peer = client_address(request.extensions());
     let route = request.extensions().get::<MatchedPath>();
     let action = route.and_then(|route| actions::of_route(&method, route.as_str()));
-    // The beginning of a backup is recorded, and not each MiB of it.
+    // Record the start of a backup, but not every MiB that is read.
     let reads_backup = route.is_some_and(|route| route.as_str() == super::backups::READ_ROUTE);
     let (request, named) = AuditTarget::read(request).await;
     let mut response = next.run(request).await;

@@ -1,7 +1,7 @@
 //! Determines what an admin call affects, for its audit record.
 //!
 //! ```text
-//!   read      before authentication, so that refusals have it too: names in the path, the query and the body
+//!   read      before authentication, so that denied requests have it too: names in the path, the query and the body
 //!   resolve   after it: what the request leaves implicit (the caller's tenant, a key's owner, a generated key)
 //! ```
 //! Always true: only the fields named here are copied, so no secret or policy document can reach the trail.
@@ -80,7 +80,8 @@ impl AuditTarget {
         target
     }
 
-    /// For a call that creates a tenant, user or key. These take their names from the body alone.
+    /// For a call that creates a tenant, user or key. These calls take their names only from the
+    /// body.
     fn of_body(route: &str, body: &[u8]) -> AuditTarget {
         // The handler rejects a body that is not JSON.
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
@@ -175,7 +176,7 @@ async fn complete(
     {
         affected.user = member.user.to_string();
     }
-    // A policy that an administrator of all tenants writes without naming one belongs to all.
+    // A policy that a global administrator writes without naming a tenant belongs to all tenants.
     let is_tenant_policy = route.starts_with(POLICIES) && who.only().is_some();
     if affected.tenant.is_empty() && (is_tenant_policy || !affected.user.is_empty()) {
         let tenant = directory.tenant_name(who.who.tenant).await?;

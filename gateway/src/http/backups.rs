@@ -1,7 +1,7 @@
-//! `/admin/v1/backups`: the whole store at one moment, for `minikv backup`.
+//! `/admin/v1/backups`: a point-in-time snapshot of the whole store, for `minikv backup`.
 //!
-//! Always true: the answers hold every secret of the store. So they go to the root key alone, never to a token, and only where nobody
-//! else can read them (`access`).
+//! Always true: the responses contain all of the store's secrets, so they are sent only to the root
+//! key, never to a token, and only over a private connection (`access`).
 
 use std::sync::Arc;
 
@@ -24,31 +24,31 @@ pub const READ_ROUTE: &str = "/admin/v1/backups/{backup}/read";
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct BackupBegun {
-    /// For the other routes.
+    /// Backup ID, for use in the other backup routes.
     pub id: String,
-    /// How long writes waited for the moment.
+    /// How long writes were paused to take the snapshot.
     pub paused_ms: u64,
     pub store: BackedUpStore,
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct BackedUpStore {
-    /// The id of the cluster; a single node has one, too.
+    /// Cluster ID. A single node has one too.
     pub cluster: String,
     pub cluster_version: u32,
     pub groups: Vec<BackedUpGroup>,
-    /// The master keys. Null: the setting `keyring` keeps them apart from the data.
+    /// The master keys. Null if the `keyring` setting stores them separately from the data.
     pub keyring: Option<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct BackedUpGroup {
     pub group: u32,
-    /// The node that holds it.
+    /// The node that serves the group's snapshot.
     pub node: u64,
     pub term: u64,
     pub index: u64,
-    /// Of all its rows, in hexadecimal.
+    /// Digest of all of the group's rows, in hexadecimal.
     pub digest: String,
 }
 
@@ -72,7 +72,7 @@ pub async fn begin(State(state): State<Arc<HttpState>>) -> Response {
         index: at.index,
         digest: hex(&at.digest),
     });
-    // After the moment: keys are only added, so it has all that were used.
+    // Read after the snapshot: keys are only ever added, so the ring has every key in use.
     let ring = state.operations.ring();
     answer(&BackupBegun {
         id: moment.id.to_string(),
@@ -92,7 +92,7 @@ pub async fn read(
     body: Bytes,
 ) -> Response {
     let Some(read) = Read::decode(body).ok().filter(|read| read.node != 0) else {
-        let why = "the body is no minikv.backup.Read of backup.proto that names a node";
+        let why = "the body must be a minikv.backup.Read message (backup.proto) that specifies a node";
         return refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why);
     };
     match state.probes.node().read_backup(backup, read).await {

@@ -1,10 +1,12 @@
-//! Tokens for scraping `/metrics`, as `mc admin prometheus generate` writes them into the configuration of Prometheus.
+//! Bearer tokens for scraping `/metrics`, as `mc admin prometheus generate` writes them into a
+//! Prometheus configuration.
 //!
-//! A token is a JWT (HS512), which the holder of the root keys signs with the secret key. The server keeps no list of them.
+//! A token is a JWT (HS512) signed with the root secret key. The server does not keep a list of
+//! tokens.
 //!
-//! Always true: whatever the token says of its own algorithm, only HMAC-SHA512 counts.
+//! Always true: only HMAC-SHA512 is accepted, regardless of the algorithm that the token declares.
 //!
-//! Elsewhere: tokens for all of the port (`auth::bearer`).
+//! Elsewhere: tokens for the whole port (`auth::bearer`).
 
 use axum::http::{HeaderMap, header};
 use base64::Engine;
@@ -34,7 +36,7 @@ impl Tokens {
         }
     }
 
-    /// Whether the request has a token that is good at `now`.
+    /// Whether the request has a token that is valid at `now`.
     pub fn admit(&self, headers: &HeaderMap, now: u64) -> bool {
         let value = headers.get(header::AUTHORIZATION);
         let value = value.and_then(|value| value.to_str().ok());
@@ -68,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_token_of_the_root_key_opens_the_metrics() {
+    fn metrics_accept_only_tokens_signed_with_the_root_key() {
         let tokens = Tokens::of("root", "secret-8812");
         let admits = |value: String| {
             let mut headers = HeaderMap::new();
@@ -79,7 +81,7 @@ mod tests {
         let claims = r#"{"exp":2000,"sub":"root","iss":"prometheus"}"#;
         let good = token(header, claims, "secret-8812");
         assert!(admits(format!("Bearer {good}")));
-        assert!(!admits(good.clone()), "without its kind");
+        assert!(!admits(good.clone()), "without the Bearer scheme");
         assert!(!admits(format!("Basic {good}")));
         let (unsigned, _) = good.rsplit_once('.').unwrap();
         let none = token(r#"{"alg":"none"}"#, claims, "another");

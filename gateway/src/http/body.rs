@@ -1,7 +1,8 @@
 //! The body of a request that carries a value, for the calls that store it.
 //!
-//! Always true: what nobody has read when the answer is ready can still be read and dropped (`drain`). A client that is still sending
-//! would otherwise get a reset instead of the answer.
+//! Always true: any part of the body that is unread when the response is ready can still be
+//! discarded (`drain`). Otherwise a client that is still sending would get a connection reset
+//! instead of the response.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,12 +16,12 @@ use parking_lot::Mutex;
 
 use crate::store::payload::{PayloadError, Source};
 
-/// Bytes of a refused body to read and drop.
+/// Maximum number of bytes to drain from a rejected body.
 const DRAIN_BYTES: usize = 8 << 20;
-/// Longest time to spend on that.
+/// Maximum time to spend draining.
 const DRAIN_TIME: Duration = Duration::from_secs(3);
 
-/// The body of a request, until somebody reads it, and what is left of it afterwards.
+/// Holds a request body until it is read, and the unread remainder afterward.
 #[derive(Clone)]
 pub struct Upload(Arc<Mutex<Option<Unread>>>);
 
@@ -35,7 +36,7 @@ impl Upload {
         Upload(Arc::new(Mutex::new(Some(Unread { body, is_begun }))))
     }
 
-    /// Its bytes, as `ops` read them. hyper checks their number against Content-Length.
+    /// The body as a source for `ops`. hyper checks its length against Content-Length.
     pub fn source(&self) -> Incoming {
         Incoming {
             upload: self.clone(),
@@ -43,7 +44,7 @@ impl Upload {
         }
     }
 
-    /// All of it; `None`: it is longer than `most`.
+    /// Reads the whole body. Returns `None` if it is longer than `most`.
     pub async fn collect(&self, most: usize) -> Result<Option<Bytes>, PayloadError> {
         let mut source = self.source();
         let mut all = BytesMut::new();
@@ -57,7 +58,7 @@ impl Upload {
         Ok(Some(all.freeze()))
     }
 
-    /// As `collect`, for who wants to look at it first: it can be read again.
+    /// Like `collect`, but the body can be read again afterward.
     pub async fn take_whole(&self, most: usize) -> Result<Option<Bytes>, PayloadError> {
         let whole = self.collect(most).await?;
         if let Some(whole) = &whole {
@@ -68,7 +69,8 @@ impl Upload {
         Ok(whole)
     }
 
-    /// Reads and drops some of what is left. `waits`: the client waits for `100 Continue` before it sends anything.
+    /// Reads and discards part of the remainder. `waits`: the client waits for `100 Continue`
+    /// before it sends anything.
     pub async fn drain(&self, waits: bool) {
         let unread = self.0.lock().take();
         let Some(Unread { mut body, is_begun }) = unread else {
@@ -94,7 +96,7 @@ impl Upload {
 
 pub struct Incoming {
     upload: Upload,
-    /// From the first look on.
+    /// Taken on the first poll.
     body: Option<Body>,
 }
 
@@ -104,12 +106,12 @@ impl Source for Incoming {
             self.body = self.upload.0.lock().take().map(|unread| unread.body);
         }
         let Some(body) = &mut self.body else {
-            // Somebody else has read it.
+            // Another reader has already consumed the body.
             return Poll::Ready(Some(Err(PayloadError::Incomplete)));
         };
         loop {
             let end = match ready!(Pin::new(&mut *body).poll_frame(cx)) {
-                // Trailers have no meaning.
+                // Trailers are ignored.
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(bytes) if !bytes.is_empty() => return Poll::Ready(Some(Ok(bytes))),
                     _ => continue,
@@ -158,16 +160,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_nobody_read_can_be_read_later() {
+    async fn unread_body_can_be_read_later() {
         let upload = upload();
         drop(upload.source());
         assert_eq!(upload.collect(4).await.unwrap().unwrap(), "abcd");
         assert!(upload.0.lock().is_none());
-        assert!(upload.collect(4).await.is_err(), "it is no empty body");
+        assert!(upload.collect(4).await.is_err(), "a consumed body must not look empty");
     }
 
     #[tokio::test]
-    async fn a_longer_body_is_not_collected_and_can_be_drained() {
+    async fn oversized_body_is_not_collected_and_can_be_drained() {
         let upload = upload();
         assert_eq!(upload.collect(3).await.unwrap(), None);
         assert!(upload.0.lock().as_ref().unwrap().is_begun);

@@ -1,4 +1,4 @@
-//! What S3 has no call for: the buckets of all owners, and the compression of a bucket.
+//! Bucket operations that S3 lacks: listing the buckets of all owners, and configuring compression.
 //!
 //! ```text
 //!   GET       /admin/v1/buckets
@@ -25,7 +25,7 @@ use crate::tenancy::bucket::BucketRef;
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AllBuckets {
-    /// By name.
+    /// Sorted by name.
     pub buckets: Vec<Listed>,
 }
 
@@ -33,9 +33,9 @@ pub struct AllBuckets {
 #[schemars(rename = "Bucket")]
 pub struct Listed {
     pub name: String,
-    /// As in S3's list.
+    /// Creation time, as in S3's bucket listing.
     pub created: String,
-    /// Display name; the canonical id of an owner that has none.
+    /// The owner's display name, or the canonical ID if the owner has none.
     pub owner: String,
 }
 

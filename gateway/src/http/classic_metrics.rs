@@ -1,11 +1,13 @@
-//! Metrics in Prometheus' first text format, for programs that do not ask for OpenMetrics.
+//! Converts metrics to the classic Prometheus text format, for clients that do not request
+//! OpenMetrics.
 //!
-//! They differ in the heads of families only: a counter is named with its `_total`, an info is a gauge, there are no units and no end.
+//! Only the family metadata differs: a counter's name includes `_total`, an info is a gauge, and
+//! there are no `# UNIT` or `# EOF` lines.
 
-/// The same metrics as this OpenMetrics text has.
+/// Converts OpenMetrics text to the classic format.
 pub fn classic(open: &str) -> String {
     let mut text = String::with_capacity(open.len());
-    // The head waits for its type, which says what the family is called.
+    // Hold the HELP line until the TYPE line, which determines the family's name.
     let mut help = "";
     for line in open.lines() {
         if let Some(head) = line.strip_prefix("# HELP ") {
@@ -34,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_that_knows_only_the_first_format_reads_every_family() {
+    fn every_metric_family_is_converted_to_the_classic_format() {
         let open = "\
 # HELP minikv_build Version of the server
 # TYPE minikv_build info

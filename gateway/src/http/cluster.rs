@@ -1,6 +1,7 @@
-//! `/admin/v1/cluster`: the nodes of the cluster, and what an operator does with them.
+//! `/admin/v1/cluster`: the cluster's nodes and the operations on them.
 //!
-//! Always true: fields are added, and never renamed or removed. The test `names` keeps those that one node answers.
+//! Always true: fields are added, but never renamed or removed. The `names` test enforces this for
+//! the responses of a single node.
 
 use std::sync::Arc;
 
@@ -21,14 +22,15 @@ use super::{HttpState, answer, refusal};
 type Invite = Box<dyn Fn() -> BoxFuture<'static, Result<Invitation, String>> + Send + Sync>;
 type Introduce = Box<dyn Fn(String) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
 
-/// Where machines that begin a cluster together ask each other (setting `initial-nodes`).
+/// The route through which nodes that bootstrap a cluster together contact each other (the
+/// `initial-nodes` setting).
 pub const INITIAL_NODES: &str = "/admin/v1/cluster/initial-nodes";
 
-/// What this port needs of a server that is in a cluster.
+/// The cluster functions that this port needs from the server.
 pub struct ClusterView {
-    /// Makes a join token.
+    /// Creates a join token.
     pub invite: Invite,
-    /// Answers a question of a new node, sealed.
+    /// Returns a sealed response to a new node's challenge.
     pub introduce: Introduce,
     pub gateways: Arc<dyn GatewayDesk>,
     pub network: Arc<Network>,
@@ -41,10 +43,9 @@ pub struct Invitation {
     pub address: String,
 }
 
-const ALONE: &str = "this server runs alone. Restart it once with --advertise-addr HOST:9002, the address at which other machines \
-                     reach it; its data stays as it is";
+const ALONE: &str = "this server is not in a cluster. Restart it once with --advertise-addr HOST:9002, the address that other machines use to reach it; its data is kept";
 
-/// How a clock is off that is so many milliseconds ahead of the others.
+/// Describes the skew of a clock that is `ahead_ms` ahead of the other nodes' clocks.
 pub fn clock_error(ahead_ms: i64) -> String {
     let seconds = ahead_ms.unsigned_abs() / 1000;
     let how_much = match seconds {
@@ -54,7 +55,7 @@ pub fn clock_error(ahead_ms: i64) -> String {
         _ => format!("{} days", seconds / 86_400),
     };
     let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
-    format!("{how_much} {side} those of the others")
+    format!("{how_much} {side} the other nodes")
 }
 
 pub(super) fn alone() -> Response {
@@ -106,18 +107,18 @@ pub async fn token(State(state): State<Arc<HttpState>>) -> Response {
     }
 }
 
-/// Random, so that nobody can send an old answer again.
+/// A random challenge, so that an old response cannot be replayed.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct InitialQuestion {
     pub question: String,
 }
 
-/// Only who knows the root credentials can read it.
+/// Can be decrypted only with the root credentials.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Introduced {
     pub sealed: String,
-    /// The newest cluster version that the node reads. Absent: 5 at most.
+    /// The newest cluster version that the node supports. If absent, it is at most 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub supported_version: Option<u32>,
 }
@@ -149,7 +150,7 @@ pub async fn introduce(
     }
 }
 
-/// Also for a single node: its store has a version too.
+/// Also works on a single node, whose store has a version too.
 pub async fn upgrade(State(state): State<Arc<HttpState>>) -> Response {
     match state.probes.node().upgrade_cluster().await {
         Ok(version) => answer(&Upgraded {
@@ -181,7 +182,7 @@ pub struct Copies {
 
 #[derive(Deserialize, JsonSchema)]
 pub struct Forced {
-    /// Remove a node although it is not empty.
+    /// Remove the node even if it is not empty.
     #[serde(default)]
     force: bool,
 }

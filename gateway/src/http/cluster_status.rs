@@ -1,4 +1,4 @@
-//! The response of `GET /admin/v1/cluster`: nodes and groups as they are now.
+//! The response of `GET /admin/v1/cluster`: the current state of nodes and groups.
 //!
 //! Always true: fields are added, and never renamed or removed. A new field has a default, so that the response of an older server can
 //! be read.
@@ -18,7 +18,7 @@ use super::gateways::GatewayLine;
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterStatus {
-    /// The node that answers.
+    /// The responding node.
     pub this: u64,
     /// Whether group 0 has a quorum. If not, the cluster serves no requests, and the list of nodes is the last known one.
     #[serde(default = "assume_quorum")]
@@ -26,13 +26,13 @@ pub struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_version: Option<ClusterVersionStatus>,
     pub nodes: Vec<NodeLine>,
-    /// Those that are there.
+    /// The gateways that are currently present.
     #[serde(default)]
     pub gateways: Vec<GatewayLine>,
     pub groups: Vec<GroupLine>,
-    /// Copies that everything has or is about to get.
+    /// The number of replicas that all data has or is about to get.
     pub copies: usize,
-    /// Copies of everything, once there are as many nodes.
+    /// The target number of replicas, once there are enough nodes.
     pub replicas: usize,
     /// What membership changes are waiting for, one line for each group.
     pub waiting: Vec<String>,
@@ -91,7 +91,7 @@ pub struct GroupLine {
     pub members: BTreeMap<u64, String>,
     /// The planned nodes vote, and no others.
     pub settled: bool,
-    /// Nodes that still have to fetch pieces of large objects, each with how many.
+    /// Nodes that still have to fetch chunks of large objects, with the number of chunks for each.
     #[serde(default)]
     pub missing_copies: BTreeMap<u64, u64>,
     /// Why it is unknown which copies are missing.

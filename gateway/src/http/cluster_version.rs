@@ -14,7 +14,8 @@ pub struct ClusterVersionStatus {
     pub supported: u32,
     /// `supported` is above `current`.
     pub upgrade_pending: bool,
-    /// When the version rises without an operator, in ms since 1970. Absent: not scheduled, or not known to the responding server.
+    /// When the version will be upgraded automatically, in ms since 1970. Absent if no upgrade is
+    /// scheduled or the responding server does not know.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub automatic_at_ms: Option<u64>,
 }
@@ -39,7 +40,7 @@ impl ClusterVersionStatus {
         self.upgrade_pending.then(|| {
             format!(
                 "upgrade pending: cluster version {current} to {supported}{automatic}. `minikv cluster upgrade` completes it; after \
-                 that, older builds are refused.\n"
+                 that, older builds are rejected.\n"
             )
         })
     }

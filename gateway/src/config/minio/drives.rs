@@ -1,4 +1,4 @@
-//! The directories that a MinIO server is started on. minikv stores in one.
+//! Maps MinIO's drive arguments to minikv's single data directory.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use super::table::unquoted;
 use crate::config::environment::Environment;
 use crate::config::error::ConfigError;
 
-/// In MinIO's order: the first one that is set counts.
+/// In MinIO's order of precedence: the first one that is set wins.
 const VARIABLES: [&str; 4] = [
     "MINIO_ARGS",
     "MINIO_VOLUMES",
@@ -16,7 +16,7 @@ const VARIABLES: [&str; 4] = [
     "MINIO_DATA_DIR",
 ];
 
-/// The variable that names directories, and them.
+/// Returns the variable that specifies the directories, and the directories.
 pub fn named(environment: &Environment, options: &Options) -> Option<(&'static str, Vec<String>)> {
     let in_variables = VARIABLES.iter().find_map(|name| {
         let words = unquoted(environment.get(name)?).split_whitespace();
@@ -29,7 +29,8 @@ pub fn named(environment: &Environment, options: &Options) -> Option<(&'static s
         .filter(|(_, drives)| !drives.is_empty())
 }
 
-/// The data directory, if MinIO's arguments name one directory of this machine. `from` is the variable, or `server`.
+/// Returns the data directory if MinIO's arguments specify exactly one local directory. `from` is
+/// the variable, or `server`.
 pub fn only_one(from: &str, drives: &[String]) -> Result<String, ConfigError> {
     let refuse = |what: &str| {
         Err(ConfigError::Drives {
@@ -45,12 +46,13 @@ pub fn only_one(from: &str, drives: &[String]) -> Result<String, ConfigError> {
         return refuse("a pattern for several directories");
     }
     if drive.contains("://") {
-        return refuse("directories of other machines");
+        return refuse("directories on other machines");
     }
     Ok(drive.clone())
 }
 
-/// The data directory for client commands. They leave it to the server to refuse other directories and unreadable files.
+/// The data directory for client commands. Unsupported directories and unreadable files are left
+/// for the server to reject.
 pub fn data_dir(environment: &Environment) -> Option<PathBuf> {
     let all = with_variables(environment);
     let environment = all.as_ref().unwrap_or(environment);
@@ -59,7 +61,8 @@ pub fn data_dir(environment: &Environment) -> Option<PathBuf> {
     only_one(variable, &drives).ok().map(PathBuf::from)
 }
 
-/// Refuses a command line and a variable that name different directories: MinIO takes the variable's.
+/// Fails if the command line and a variable specify different directories, because MinIO would use
+/// the variable.
 pub fn agree(command_line: &str, environment: &Environment) -> Result<(), ConfigError> {
     let plain = |dir: &str| dir.trim_end_matches('/').to_owned();
     let options = Options::parse(environment.get("MINIO_OPTS").unwrap_or_default());
@@ -75,7 +78,7 @@ pub fn agree(command_line: &str, environment: &Environment) -> Result<(), Config
     }
 }
 
-/// Refuses a directory that holds the files of a MinIO server. One that holds minikv's, too, was accepted before.
+/// Rejects a directory that contains a MinIO store, unless it already contains a minikv store too.
 pub fn refuse_minio_store(data_dir: &Path) -> Result<(), ConfigError> {
     let holds = |name: &str| data_dir.join(name).exists();
     match holds(".minio.sys") && !holds("identity") {

@@ -1,4 +1,4 @@
-//! Files that MinIO's variables name: more variables, secrets, certificates.
+//! Files that MinIO's variables refer to: environment files, secrets and certificates.
 
 use std::path::{Path, PathBuf};
 
@@ -10,10 +10,11 @@ use crate::config::error::ConfigError;
 use crate::config::{home, text_file};
 use crate::object::text::Syntax;
 
-/// Where containers find the secrets that MinIO's variables name without a path.
+/// The directory in which containers find secrets that are specified without a path.
 const SECRETS: &str = "/run/secrets";
 
-/// What MinIO's image sets. Container tools copy them; there, a missing file means that nothing was given.
+/// Defaults set by MinIO's image, which container tools copy. For these values, a missing file
+/// means that the variable is unset.
 const OF_THE_IMAGE: [(&str, &str); 6] = [
     ("MINIO_ACCESS_KEY_FILE", "access_key"),
     ("MINIO_SECRET_KEY_FILE", "secret_key"),
@@ -26,7 +27,8 @@ const OF_THE_IMAGE: [(&str, &str); 6] = [
 /// Suffixes of the variables that hold credentials.
 const CREDENTIALS: [&str; 3] = ["_USER", "_PASSWORD", "_KEY"];
 
-/// The path that the value of a `_FILE` variable stands for. `None`: the variable names nothing.
+/// Resolves the value of a `_FILE` variable to a path. `None` means that the variable is treated as
+/// unset.
 pub fn path_of(variable: &str, value: &str) -> Option<PathBuf> {
     path_in(Path::new(SECRETS), variable, value)
 }
@@ -43,8 +45,8 @@ fn path_in(secrets: &Path, variable: &str, value: &str) -> Option<PathBuf> {
     (!is_default || Path::new(value).exists()).then(|| PathBuf::from(value))
 }
 
-/// The environment with the variables of the file that `MINIO_CONFIG_ENV_FILE` names. As in MinIO, they replace those of
-/// the process.
+/// Returns the environment plus the variables from the `MINIO_CONFIG_ENV_FILE` file. As in MinIO,
+/// they override the process environment.
 pub fn with_variables(environment: &Environment) -> Result<Environment, ConfigError> {
     read_variables(environment, &mut Vec::new())
 }
@@ -110,23 +112,24 @@ pub fn certificates(
     in_variable.or(in_options.map(|dir| ("MINIO_OPTS", PathBuf::from(dir))))
 }
 
-/// Where a MinIO server looks for certificates when nothing names a directory, if there are any.
+/// MinIO's default certificate directory, if it contains a certificate.
 pub fn unnamed_certificates(environment: &Environment) -> Option<PathBuf> {
     let dir = Path::new(environment.get("HOME")?).join(".minio/certs");
     dir.join("public.crt").exists().then_some(dir)
 }
 
-/// Certificate and key, as MinIO names them. With only one of the two, the start must fail for the other.
+/// The certificate and key under MinIO's file names. If only one exists, both are returned so that
+/// startup fails on the missing one.
 pub fn pair_in(dir: &Path) -> Option<[String; 2]> {
     let pair = ["public.crt", "private.key"].map(|name| dir.join(name));
     let is_there = pair.iter().any(|path| path.exists());
     is_there.then(|| pair.map(|path| path.to_string_lossy().into_owned()))
 }
 
-/// Charts for Kubernetes pass a directory even where there is no certificate.
+/// Only a warning, because Kubernetes charts pass a directory even when there is no certificate.
 pub fn no_pair(named_by: &str, dir: &Path) -> String {
     format!(
-        "{named_by}: {} holds no public.crt and private.key, so the ports speak plain http",
+        "{named_by}: {} contains no public.crt or private.key, so the ports use plain HTTP",
         dir.display()
     )
 }
@@ -136,7 +139,8 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// A secret by its name, a file by its path; what only the image says is nothing.
+    /// A secret is found by its name and a file by its path. An image default without a file is
+    /// ignored.
     #[test]
     fn secrets_are_found_by_name_and_by_path() {
         let secrets = tempfile::tempdir().unwrap();

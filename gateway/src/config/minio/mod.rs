@@ -1,15 +1,17 @@
-//! The settings of a MinIO deployment, read as a MinIO server would mean them.
+//! Reads the settings of a MinIO deployment with the meaning that they have in MinIO.
 //!
 //! ```text
 //!   config file <- MINIO_* (table) <- MINIKV_* <- flags        each setting by itself
 //! ```
 //! Always true:
-//! * a variable that decides where data lies, who reads it or how it is encrypted takes effect, or ends the start by name;
-//! * every other variable without effect is a warning that says what to use here;
-//! * our own setting for the same thing beats MinIO's, refusals included.
+//! * a variable that determines where data is stored, who can read it or how it is encrypted either
+//!   takes effect or fails startup with an error that names it;
+//! * every other variable that has no effect produces a warning that says what to use instead;
+//! * an equivalent minikv setting overrides MinIO's, even one that would be rejected.
 //!
-//! Elsewhere: what each variable means (`table`), directories (`drives`), MINIO_OPTS (`options`), variables and secrets in
-//! files (`files`), the syntax of an environment file (`assignment`).
+//! Elsewhere: the meaning of each variable (`table`), directories (`drives`), MINIO_OPTS
+//! (`options`), variables and secrets in files (`files`), the syntax of an environment file
+//! (`assignment`).
 
 mod assignment;
 pub mod drives;
@@ -30,16 +32,16 @@ use super::nearest::nearest;
 use options::Options;
 use table::{Meaning, TABLE, row_of};
 
-/// Keys of the settings that our own sources give.
+/// The keys that are set through minikv's own flags, variables and config file.
 #[derive(Clone, Default, Debug)]
 pub struct Ours {
-    /// In flags and variables, which beat MinIO's variables.
+    /// Set in flags or variables, which override MinIO's variables.
     pub stronger: BTreeSet<&'static str>,
-    /// In the config file, which they beat.
+    /// Set in the config file, which MinIO's variables override.
     pub in_file: BTreeSet<&'static str>,
 }
 
-/// What MinIO's variables say.
+/// The settings and warnings derived from MinIO's variables.
 #[derive(Default, Debug)]
 pub struct Found {
     /// Key, value and variable.
@@ -53,7 +55,7 @@ pub fn read(environment: &Environment, ours: &Ours) -> Result<Found, ConfigError
 
     let options = Options::parse(environment.get("MINIO_OPTS").unwrap_or_default());
     for flag in &options.unused {
-        let warning = format!("MINIO_OPTS: minikv has no {flag}, and starts without it");
+        let warning = format!("MINIO_OPTS: ignoring {flag}, which minikv does not support");
         found.warnings.push(warning);
     }
     if let Some((variable, drives)) = drives::named(environment, &options)
@@ -79,7 +81,7 @@ pub fn read(environment: &Environment, ours: &Ours) -> Result<Found, ConfigError
         found.push(path, value.clone(), "MINIO_OPTS");
     }
     single_settings(environment, ours, &mut found)?;
-    // A MinIO server would speak https with these.
+    // MinIO would serve HTTPS with these certificates.
     let is_plain = !has_tls(&ours.stronger) && !has_tls(&ours.in_file) && !found.has("tls-cert");
     if let Some(dir) = files::unnamed_certificates(environment)
         && is_plain
@@ -87,14 +89,14 @@ pub fn read(environment: &Environment, ours: &Ours) -> Result<Found, ConfigError
     {
         let dir = dir.display();
         found.warnings.push(format!(
-            "the certificate in {dir} is not used, and the ports speak plain http; for https: --certs-dir {dir}"
+            "the certificate in {dir} is not used, so the ports use plain HTTP; to enable HTTPS, pass --certs-dir {dir}"
         ));
     }
     Ok(found)
 }
 
 impl Found {
-    /// The first value of a setting counts.
+    /// The first value for a setting wins.
     fn push(&mut self, path: &'static str, value: String, variable: &str) {
         if !self.has(path) {
             let origin = Origin::Variable(variable.to_owned());
@@ -107,14 +109,14 @@ impl Found {
     }
 }
 
-/// Refuses or reports the variables that change nothing here.
+/// Rejects, or warns about, the variables that have no effect in minikv.
 fn without_effect(
     environment: &Environment,
     ours: &Ours,
     warnings: &mut Vec<String>,
 ) -> Result<(), ConfigError> {
     let mut refused = Vec::new();
-    // The variables of each reason.
+    // Unused variables, grouped by reason.
     let mut unused: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let is_ours = |path: &str| ours.stronger.contains(path) || ours.in_file.contains(path);
     for (name, value) in environment.starting_with("MINIO_") {
@@ -131,7 +133,7 @@ fn without_effect(
             Meaning::Setting(_) | Meaning::Read | Meaning::Nothing => {}
             Meaning::Unused(instead) => unused.entry(instead).or_default().push(name),
             Meaning::Refused { unless, .. } if unless.is_some_and(is_ours) => {
-                let instead = "a setting of minikv's own decides this";
+                let instead = "a minikv setting takes precedence";
                 unused.entry(instead).or_default().push(name);
             }
             Meaning::Refused { instead, .. } => refused.push(format!("{name}: {instead}")),
@@ -147,14 +149,16 @@ fn without_effect(
     }
 }
 
-/// Reads the variables that hold the value of one setting. Of several for one setting, the first in the table counts.
+/// Reads the variables that map directly to a setting. If several map to the same one, the first in
+/// the table wins.
 fn single_settings(
     environment: &Environment,
     ours: &Ours,
     found: &mut Found,
 ) -> Result<(), ConfigError> {
     let is_given = |found: &Found, path: &str| found.has(path) || ours.stronger.contains(path);
-    // Applications keep keys of their own in the old names. Both count, and only where nothing else names the root user.
+    // Applications use the legacy names for their own keys, so these apply only if both are set and
+    // nothing else defines the root user.
     let has_root =
         |found: &Found| is_given(found, "root-access-key") || is_given(found, "root-secret-key");
     for (path, name) in rows_of_settings().filter(|(_, name)| !table::OLD_KEYS.contains(name)) {
@@ -181,7 +185,7 @@ fn single_settings(
     Ok(())
 }
 
-/// Setting and variable.
+/// Pairs of setting and variable.
 fn rows_of_settings() -> impl Iterator<Item = (&'static str, &'static str)> {
     TABLE.iter().filter_map(|row| match row.meaning {
         Meaning::Setting(path) => Some((path, row.name)),
@@ -189,7 +193,7 @@ fn rows_of_settings() -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
-/// The variable of MinIO that holds the value of a setting, for its documentation.
+/// The MinIO variable for a setting, used in its documentation.
 pub fn variable_of(path: &str) -> Option<&'static str> {
     let mut rows = rows_of_settings();
     rows.find(|(of, _)| *of == path).map(|(_, name)| name)
@@ -197,10 +201,10 @@ pub fn variable_of(path: &str) -> Option<&'static str> {
 
 fn unknown(name: &str) -> String {
     let known = TABLE.iter().map(|row| row.name);
-    // Compared without the part that all have in common.
+    // Compare without the common prefix.
     let known = known.filter_map(|name| name.strip_prefix("MINIO_").filter(|n| !n.ends_with('*')));
     match nearest(&name["MINIO_".len()..], known) {
         Some(near) => format!("the variable {name} is not used; did you mean MINIO_{near}?"),
-        None => format!("{name} not used: no MinIO server has such a variable"),
+        None => format!("{name} not used: not a known MinIO server variable"),
     }
 }

@@ -1,4 +1,4 @@
-//! `MINIO_OPTS`: the command line of a MinIO server in a variable, as its systemd unit has it.
+//! `MINIO_OPTS`: MinIO's command line in a variable, as used by its systemd unit.
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Options {
@@ -10,7 +10,7 @@ pub struct Options {
     pub unused: Vec<String>,
 }
 
-/// Flags without a value. They change what is printed, or nothing any more.
+/// Flags without a value. They only affect output, or are obsolete.
 const SWITCHES: [&str; 5] = ["quiet", "anonymous", "json", "compat", "no-compat"];
 
 impl Options {
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_are_read_as_a_shell_splits_them() {
+    fn options_are_split_like_shell_words() {
         let text = r#" --console-address=":9001" --address '127.0.0.1:9000' -S /my\ certs --quiet --ftp="address=:8021" /data "#;
         let options = Options::parse(text);
         assert_eq!(

@@ -1,11 +1,13 @@
-//! What each variable of a MinIO server means here.
+//! How minikv treats each MinIO server variable.
 //!
-//! To add one, add a row. The first row that fits counts; a name that ends in `*` stands for all that begin like it.
+//! To add a variable, add a row. The first matching row wins; a name that ends in `*` matches by
+//! prefix.
 
 pub struct Row {
     pub name: &'static str,
     pub meaning: Meaning,
-    /// Whether a value asks for something. `MINIO_BROWSER=off` asks for nothing that minikv has not.
+    /// Whether a value requests a feature. `MINIO_BROWSER=off`, for example, needs nothing that
+    /// minikv lacks.
     pub asks: fn(&str) -> bool,
 }
 
@@ -15,35 +17,33 @@ pub enum Meaning {
     Setting(&'static str),
     /// Read by `drives`, `options` or `files`.
     Read,
-    /// Asks a server for nothing.
+    /// Irrelevant to the server, and silently ignored.
     Nothing,
-    /// Ends the start, unless our own setting `unless` decides the same.
+    /// Fails startup, unless the equivalent minikv setting `unless` is set.
     Refused {
-        /// What minikv has in its place, and how to go on.
+        /// The minikv alternative, and how to proceed.
         instead: &'static str,
         unless: Option<&'static str>,
     },
-    /// A warning.
+    /// Ignored with a warning.
     Unused(&'static str),
 }
 
-/// The root user's keys before 2021.
+/// The names of the root key variables before 2021.
 pub const OLD_KEYS: [&str; 2] = ["MINIO_ACCESS_KEY", "MINIO_SECRET_KEY"];
 
 const USERS: Option<&str> = Some("users");
 const KEYRING: Option<&str> = Some("keyring");
 
-const IDENTITY: &str = "minikv asks no other service who a user is. Give each user keys of its own, as [[users]] in \
-                        the config file; then this variable is passed over";
-const KMS: &str = "minikv takes its master keys from a key ring. Make one with `minikv key add NAME --keyring FILE` and \
-                   name it with MINIKV_KEYRING; then this variable is passed over";
+const IDENTITY: &str = "minikv does not use external identity providers. Define each user and its keys under [[users]] in the config file; this variable is then ignored";
+const KMS: &str = "minikv reads its master keys from a key ring. Create one with `minikv key add NAME --keyring FILE` and set MINIKV_KEYRING to its path; this variable is then ignored";
 const COPIES: &str = "a server keeps one copy of each object in one directory, without parity. Put that directory on \
                       redundant disks (RAID, ZFS), and unset this variable";
 const NO_SETTING: &str = "minikv has no such setting";
-const LOGS: &str = "logs go to standard error; `log` and `log-format` set them";
+const LOGS: &str = "logs go to standard error; configure them with `log` and `log-format`";
 const PLAIN: &str = "minikv's console has no such setting";
 const NO_EVENTS: &str =
-    "webhooks are defined with `minikv target add`; minikv sends events to nothing else";
+    "minikv sends events only to webhooks; define them with `minikv target add`";
 
 pub const TABLE: &[Row] = &[
     setting("MINIO_ROOT_USER", "root-access-key"),
@@ -64,16 +64,15 @@ pub const TABLE: &[Row] = &[
     read("MINIO_ARGS"),
     read("MINIO_VOLUMES"),
     read("MINIO_ENDPOINTS"),
-    // Of Bitnami's image.
+    // Used by Bitnami's image.
     read("MINIO_DATA_DIR"),
     read("MINIO_CERTS_DIR"),
     read("MINIO_OPTS"),
     read("MINIO_CONFIG_ENV_FILE"),
-    // Where data lies.
+    // Where data is stored.
     refused(
         "MINIO_CONFIG",
-        "minikv does not read MinIO's YAML file. Write the settings into a file of minikv's (`minikv config example`), \
-         and unset this variable",
+        "minikv does not read MinIO's YAML file. Move the settings to a minikv config file (`minikv config example`), and unset this variable",
         None,
     ),
     asks(refused("MINIO_DISTRIBUTED_*", COPIES, None), is_on),
@@ -95,7 +94,7 @@ pub const TABLE: &[Row] = &[
         ),
         is_on,
     ),
-    // Who reads it.
+    // Who can read it.
     asks(refused("MINIO_IDENTITY_*", IDENTITY, USERS), is_on),
     asks(refused("MINIO_POLICY_*", IDENTITY, USERS), is_on),
     asks(refused("MINIO_IAM_*", IDENTITY, USERS), is_on),
@@ -103,8 +102,7 @@ pub const TABLE: &[Row] = &[
     asks(
         refused(
             "MINIO_API_ROOT_ACCESS",
-            "the root user cannot be switched off. Keep its secret to yourself, give applications keys of their own, as \
-             [[users]] in the config file, and unset this variable",
+            "the root user cannot be disabled. Keep its secret private, give applications their own keys under [[users]] in the config file, and unset this variable",
             None,
         ),
         |value| !is_on(value),
@@ -113,7 +111,7 @@ pub const TABLE: &[Row] = &[
     asks(
         refused(
             "MINIO_KMS_AUTO_ENCRYPTION",
-            "each bucket has an encryption of its own (`aws s3api put-bucket-encryption`). Set it, and unset this variable",
+            "encryption is configured per bucket (`aws s3api put-bucket-encryption`). Configure it there, and unset this variable",
             None,
         ),
         is_on,
@@ -121,14 +119,14 @@ pub const TABLE: &[Row] = &[
     refused("MINIO_KMS_*", KMS, KEYRING),
     refused("MINIO_SSE_*", KMS, KEYRING),
     refused("MINIO_GATEWAY_SSE", KMS, KEYRING),
-    // Without effect.
+    // No effect.
     asks(unused("MINIO_BROWSER_*", PLAIN), is_on),
     unused("MINIO_PROMETHEUS_*", PLAIN),
     unused("MINIO_LOG_QUERY_*", PLAIN),
     asks(
         unused(
             "MINIO_COMPRESSION_*",
-            "each bucket has a compression of its own: minikv bucket compression BUCKET zstd",
+            "compression is configured per bucket: minikv bucket compression BUCKET zstd",
         ),
         is_on,
     ),
@@ -166,7 +164,7 @@ pub const TABLE: &[Row] = &[
     unused("MINIO_ILM_*", NO_SETTING),
     unused("MINIO_SCANNER_*", NO_SETTING),
     unused("MINIO_ROOTDISK_THRESHOLD_SIZE", NO_SETTING),
-    // About the program MinIO, its support and its container.
+    // Specific to the MinIO binary, its support services and its container.
     nothing("MINIO_CALLHOME_*"),
     nothing("MINIO_CI_CD"),
     nothing("MINIO_GROUPNAME"),
@@ -210,13 +208,14 @@ const fn asks(row: Row, asks: fn(&str) -> bool) -> Row {
     Row { asks, ..row }
 }
 
-/// As MinIO reads its switches.
+/// Parses a boolean the way MinIO does.
 fn is_on(value: &str) -> bool {
     let off = ["off", "false", "no", "0", "disabled"];
     !off.contains(&value.trim().to_ascii_lowercase().as_str())
 }
 
-/// `EC:0` and one drive are what a single directory gives.
+/// Whether the value requests redundancy. `EC:0` and one drive are equivalent to a single
+/// directory.
 fn has_copies(value: &str) -> bool {
     !matches!(value.trim(), "EC:0" | "0" | "1")
 }
@@ -232,12 +231,12 @@ pub fn row_of(name: &str) -> Option<&'static Row> {
     TABLE.iter().find(fits)
 }
 
-/// The value of a variable as that of the setting.
+/// Converts a variable's value to the format of the setting.
 pub fn value(path: &str, text: &str) -> String {
     match path {
         "root-access-key" | "root-secret-key" => text.to_owned(),
         "domains" => unquoted(text).to_ascii_lowercase(),
-        // The other value, `jwt`, asks for a signature.
+        // The other value, `jwt`, requires authentication.
         "public-metrics" => (unquoted(text) == "public").to_string(),
         "console" => is_on(unquoted(text)).to_string(),
         "console-url" | "s3-url" => without_path(unquoted(text)).to_owned(),
@@ -245,15 +244,15 @@ pub fn value(path: &str, text: &str) -> String {
     }
 }
 
-/// MinIO's console can lie under a path of its host.
+/// Strips the path, because MinIO's console can be served from a subpath.
 fn without_path(url: &str) -> &str {
     let host = url.find("://").map_or(0, |at| at + 3);
     let end = url[host..].find('/').map_or(url.len(), |at| host + at);
     &url[..end]
 }
 
-/// Files for `docker --env-file` and for systemd are often the same. Docker leaves the quotes in the value, and word
-/// processors make them curly.
+/// Strips surrounding quotes. The same file is often used for `docker --env-file` and systemd;
+/// Docker leaves the quotes in the value, and word processors turn them into curly quotes.
 pub fn unquoted(text: &str) -> &str {
     const QUOTES: [&[char]; 4] = [
         &['"'],

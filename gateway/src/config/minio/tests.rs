@@ -1,4 +1,4 @@
-//! A MinIO deployment starts minikv with its own environment and command line.
+//! Tests that minikv starts with the environment and command line of a MinIO deployment.
 #![allow(clippy::unwrap_used)]
 
 use std::path::{Path, PathBuf};
@@ -21,9 +21,9 @@ fn refusal(environment: &[(&str, &str)]) -> String {
     with(environment).unwrap_err().to_string()
 }
 
-/// Each documented variable sets what it sets in MinIO.
+/// Each documented variable has the same effect as in MinIO.
 #[test]
-fn variables_of_minio_take_effect() {
+fn minio_variables_take_effect() {
     let loaded = with(&[
         ("MINIO_ROOT_USER", "operator"),
         ("MINIO_ROOT_PASSWORD", "\"with quotes\""),
@@ -49,7 +49,7 @@ fn variables_of_minio_take_effect() {
     assert_eq!(
         secret.expose(),
         "\"with quotes\"",
-        "a secret is taken as it is"
+        "a secret is used verbatim"
     );
     assert_eq!(config.data_dir, PathBuf::from("/mnt/data"));
     assert_eq!(config.s3_addr, ":9100".parse().unwrap());
@@ -69,9 +69,9 @@ fn variables_of_minio_take_effect() {
     assert_eq!(loaded.origin("data-dir").to_string(), "MINIO_VOLUMES");
 }
 
-/// Flags and variables of minikv beat those of MinIO, also where MinIO's could not be obeyed; the config file does not.
+/// minikv's flags and variables override MinIO's, even unsupported ones. The config file does not.
 #[test]
-fn our_own_settings_beat_those_of_minio() {
+fn minikv_settings_override_minio_variables() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "s3-addr = \":1\"\nhttp-addr = \":2\"").unwrap();
     let given = Given {
@@ -95,9 +95,9 @@ fn our_own_settings_beat_those_of_minio() {
     assert!(loaded.warnings[0].contains("MINIO_KMS_SECRET_KEY"));
 }
 
-/// Where data lies, who reads it and how it is encrypted is never decided by leaving a variable out.
+/// A variable that affects data location, access or encryption is never silently ignored.
 #[test]
-fn what_cannot_be_obeyed_ends_the_start_by_name() {
+fn unsupported_variable_fails_startup_and_is_named() {
     for (name, value, way_out) in [
         ("MINIO_VOLUMES", "/data1 /data2", "--data-dir"),
         ("MINIO_VOLUMES", "/data{1...4}", "--data-dir"),
@@ -137,7 +137,7 @@ fn what_cannot_be_obeyed_ends_the_start_by_name() {
         let words = refusal(&[(name, value)]);
         assert!(words.contains(name) && words.contains(way_out), "{words}");
     }
-    // Switched off, they ask for nothing.
+    // When disabled, they are accepted.
     let off = [
         ("MINIO_KMS_AUTO_ENCRYPTION", "off"),
         ("MINIO_API_ROOT_ACCESS", "on"),
@@ -147,7 +147,7 @@ fn what_cannot_be_obeyed_ends_the_start_by_name() {
     assert!(with(&off).unwrap().warnings.is_empty());
 }
 
-/// Others are reported once, with what to use here.
+/// Other variables are reported once, with the minikv alternative.
 #[test]
 fn variables_without_effect_are_warnings() {
     let warnings = with(&[
@@ -168,9 +168,9 @@ fn variables_without_effect_are_warnings() {
     assert!(has("console has no such setting"));
 }
 
-/// Kubernetes injects them beside a service of that name.
+/// Kubernetes injects these when a service has that name.
 #[test]
-fn variables_of_a_kubernetes_service_are_ignored() {
+fn kubernetes_service_variables_are_ignored() {
     let loaded = with(&[
         ("MINIO_PORT", "tcp://10.0.0.1:9000"),
         ("MINIO_SERVICE_HOST", "10.0.0.1"),
@@ -186,9 +186,10 @@ fn variables_of_a_kubernetes_service_are_ignored() {
     assert!(loaded.origins.is_empty());
 }
 
-/// The names before 2021 count where nothing else names the root user: applications keep keys of their own in them.
+/// The pre-2021 names apply only if nothing else defines the root user, because applications use
+/// them for their own keys.
 #[test]
-fn old_names_of_the_root_keys_count_last() {
+fn legacy_root_key_variables_have_the_lowest_precedence() {
     let old = [
         ("MINIO_ACCESS_KEY", "old-name"),
         ("MINIO_SECRET_KEY", "old-secret"),
@@ -205,13 +206,14 @@ fn old_names_of_the_root_keys_count_last() {
     assert_eq!(key(&old), ("old-name".into(), "old-secret".into()));
     let all = [old, new].concat();
     assert_eq!(key(&all), ("new-name".into(), "new-secret".into()));
-    // Never half of one pair and half of the other.
+    // The two pairs are never mixed.
     assert!(refusal(&[new[0], old[1]]).contains("root-secret-key"));
 }
 
-/// As `/etc/default/minio` is written; it beats the process's own variables, and client commands follow it.
+/// A file like `/etc/default/minio` overrides the process environment, and client commands read it
+/// too.
 #[test]
-fn a_file_of_variables_counts() {
+fn environment_file_overrides_the_process_environment() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "# MinIO\nMINIO_VOLUMES=\"/mnt/data\"\nexport MINIO_OPTS='--console-address :9101 --ftp address=:21'\n";
     std::fs::write(file.path(), text).unwrap();
@@ -230,7 +232,7 @@ fn a_file_of_variables_counts() {
     let found = sources::data_dir(None, &Environment::of(&environment)).unwrap();
     assert_eq!(found, PathBuf::from("/mnt/data"));
     std::fs::write(file.path(), "\nMINIO_VOLUMES /mnt/data").unwrap();
-    assert!(refusal(&environment).contains(":2 is no variable"));
+    assert!(refusal(&environment).contains(":2 is not a variable assignment"));
 }
 
 #[test]
@@ -262,9 +264,9 @@ fn store_whose_path_includes_the_comment_stays_in_use() {
     assert_eq!(data_dir(), store);
 }
 
-/// `minio server DIR`; what would lie elsewhere in MinIO is refused.
+/// `minio server DIR`. Arguments for which MinIO would store data elsewhere are rejected.
 #[test]
-fn a_directory_on_the_command_line_is_the_data_directory() {
+fn positional_directory_is_the_data_directory() {
     let on = |directories: &[&str], environment: &[(&str, &str)]| {
         let given = Given {
             directories: directories.iter().map(|dir| (*dir).to_owned()).collect(),
@@ -290,9 +292,10 @@ fn a_directory_on_the_command_line_is_the_data_directory() {
     );
 }
 
-/// With a pair both ports speak https; half a pair is refused; an empty directory, which charts pass, is a warning.
+/// With a certificate and key, both ports use HTTPS. Half a pair is rejected. An empty directory,
+/// which charts pass, produces a warning.
 #[test]
-fn certificates_are_found_as_minio_names_them() {
+fn certificates_are_found_under_minio_file_names() {
     let dir = tempfile::tempdir().unwrap();
     let given = Given {
         certs_dir: Some(dir.path().into()),
@@ -303,7 +306,7 @@ fn certificates_are_found_as_minio_names_them() {
     for loaded in both() {
         let loaded = loaded.unwrap();
         assert!(!loaded.config.speaks_tls());
-        assert!(loaded.warnings[0].contains("plain http"));
+        assert!(loaded.warnings[0].contains("plain HTTP"));
     }
     std::fs::write(dir.path().join("public.crt"), "x").unwrap();
     for loaded in both() {
@@ -313,9 +316,9 @@ fn certificates_are_found_as_minio_names_them() {
     }
 }
 
-/// A server that spoke https does not go over to http without a word.
+/// A deployment that used HTTPS must not silently fall back to HTTP.
 #[test]
-fn certificates_in_the_home_directory_are_pointed_out() {
+fn unused_certificates_in_the_home_directory_cause_a_warning() {
     let home = tempfile::tempdir().unwrap();
     let certs = home.path().join(".minio/certs");
     std::fs::create_dir_all(&certs).unwrap();
@@ -329,9 +332,10 @@ fn certificates_in_the_home_directory_are_pointed_out() {
     assert!(with(&[home]).unwrap().warnings.is_empty(), "no MinIO here");
 }
 
-/// Its files are useless here, and a store beside them would look like the old one, empty.
+/// minikv cannot read MinIO's files, and a new store next to them would look like the old one with
+/// its data gone.
 #[test]
-fn a_directory_of_minio_is_refused_with_the_way_to_import_it() {
+fn minio_directory_is_rejected_with_an_import_hint() {
     let dir = tempfile::tempdir().unwrap();
     assert!(refuse_minio_store(dir.path()).is_ok());
     assert!(refuse_minio_store(Path::new("/nonexistent")).is_ok());
@@ -343,7 +347,7 @@ fn a_directory_of_minio_is_refused_with_the_way_to_import_it() {
 }
 
 #[test]
-fn every_row_of_the_table_is_reached() {
+fn every_table_row_is_reachable() {
     for row in TABLE {
         let name = row.name.replace('*', "X");
         assert_eq!(row_of(&name).unwrap().name, row.name);

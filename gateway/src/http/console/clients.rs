@@ -1,4 +1,5 @@
-//! Settings for other clients with the access key of the session, as `minikv client-config` prints them. The secret is not here to be shown.
+//! Client configuration for the session's access key, as printed by `minikv client-config`. The
+//! secret key is never shown.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::config::client_snippets::{Access, Client, Endpoint, snippet};
 use crate::http::HttpState;
 use crate::http::wire::Json;
 
-/// Stands for the secret key, which the reader has.
+/// Placeholder for the secret key, which the user already has.
 const SECRET: &str = "SECRET-KEY";
 
 #[derive(Serialize)]
@@ -25,7 +26,7 @@ struct Clients {
 #[derive(Serialize)]
 struct Shown {
     name: String,
-    /// What kind of text it is.
+    /// Describes the snippet's format.
     about: String,
     text: String,
 }

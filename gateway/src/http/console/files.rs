@@ -1,8 +1,9 @@
-//! The files of the page, as they lie in `gateway/console/`.
+//! Serves the console's static files from `gateway/console/`.
 //!
 //! Always true:
-//! * a page loads scripts and styles from here alone, and talks to here and the S3 port alone (Content-Security-Policy);
-//! * no text becomes markup: the browser itself refuses it (trusted types).
+//! * a page loads scripts and styles only from this origin, and connects only to this origin and
+//!   the S3 port (Content-Security-Policy);
+//! * text is never interpreted as markup, which the browser enforces (Trusted Types).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -27,7 +28,7 @@ macro_rules! files {
     };
 }
 
-/// By name. The test below compares them with the folder.
+/// Sorted by name. The test below compares this list with the directory.
 const FILES: &[(&str, &[u8])] = files![
     "app.js",
     "icon.svg",
@@ -57,7 +58,7 @@ const FILES: &[(&str, &[u8])] = files![
     "vendor/htm-preact.js",
 ];
 
-/// Of zstd: these are compressed once, when they are first asked for.
+/// The zstd level. The files are compressed once, on first request.
 const LEVEL: i32 = 12;
 
 struct File {
@@ -135,7 +136,7 @@ fn answer(state: &HttpState, headers: &HeaderMap, name: &str) -> Response {
     let out = response.headers_mut();
     let fixed = [
         (CONTENT_TYPE, file.kind),
-        // Asked for again each time, so that an upgrade is seen at once.
+        // Revalidate on every use, so that an upgrade takes effect immediately.
         (CACHE_CONTROL, "no-cache"),
         (VARY, "accept-encoding, host"),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -155,7 +156,7 @@ fn answer(state: &HttpState, headers: &HeaderMap, name: &str) -> Response {
     }
     let policy = policy(s3.as_deref().unwrap_or_default());
     for (name, value) in [(ETAG, etag), (CONTENT_SECURITY_POLICY, policy)] {
-        // Both are made of characters that headers can have.
+        // Both contain only characters that are valid in headers.
         if let Ok(value) = HeaderValue::try_from(value) {
             out.insert(name, value);
         }
@@ -166,7 +167,7 @@ fn answer(state: &HttpState, headers: &HeaderMap, name: &str) -> Response {
     response
 }
 
-/// `s3`: where pictures, films and all that is fetched may come from, too.
+/// `s3` is an additional allowed origin for images, media and fetches.
 fn policy(s3: &str) -> String {
     format!(
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {s3}; img-src 'self' {s3}; media-src {s3}; \
@@ -188,7 +189,7 @@ mod tests {
             let name = path.strip_prefix(root).unwrap().to_str().unwrap();
             match path.is_dir() {
                 true => below(&path, root, found),
-                // Types are for the checker, licences for readers of the source.
+                // Type declarations and licenses are not served.
                 false if name.ends_with(".d.ts") || name.ends_with(".txt") => {}
                 false => drop(found.insert(name.to_owned())),
             }
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn every_file_of_the_console_is_served_and_they_are_light() {
+    fn all_console_files_are_served_and_fit_the_size_budget() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
         let mut there = BTreeSet::new();
         below(&root, &root, &mut there);

@@ -1,20 +1,21 @@
-//! The console: pages for a browser, and what only they ask for.
+//! The web console: its pages, and the endpoints that only it uses.
 //!
 //! ```text
-//!   GET /                                     the page                                        open to everybody (`files`)
-//!   GET /console/FILE                         its parts
-//!   GET POST DELETE /console/v1/session       who has signed in; sign in, sign out            (`session`)
+//!   GET /                                     the page                                        public (`files`)
+//!   GET /console/FILE                         its assets
+//!   GET POST DELETE /console/v1/session       current session; sign in, sign out              (`session`)
 //!   POST /console/v1/sign                     signs a request that the page sends to the S3 port
 //!   POST /console/v1/links/BUCKET/KEY         a link to share                                 (`sign`)
 //!   GET /console/v1/rights                    what the session may do with a bucket           (`rights`)
 //!   GET /console/v1/public-access[/BUCKET]    which buckets are public                        (`public_access`)
 //!   GET /console/v1/clients                   settings for other clients                      (`clients`)
 //! ```
-//! All else the page takes from `/admin/v1/` and the S3 port, which do not know that it is a page.
+//! For everything else, the console is an ordinary client of `/admin/v1/` and the S3 port.
 //!
 //! Always true:
-//! * objects come from the S3 port's origin, never from this one: a page among them has no rights here;
-//! * nothing here lets a session do more than its access key may.
+//! * objects are served from the S3 port's origin, never from this one, so an HTML object has no
+//!   privileges here;
+//! * a session can never do more than its access key.
 
 mod clients;
 mod files;
@@ -33,11 +34,11 @@ use axum::routing::{get, post};
 use super::{HttpState, audit, other_methods};
 use crate::object::origin::Address;
 
-/// What the page must know of this server.
+/// The server details that the console needs.
 pub struct Console {
     /// Where a browser finds the S3 port.
     pub s3: Address,
-    /// The CA that clients must trust, if the machine does not know it.
+    /// The CA that clients must trust, if it is not in the system trust store.
     pub ca: Option<String>,
 }
 
