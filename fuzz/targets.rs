@@ -1,11 +1,12 @@
 //! The fuzz targets: one function for each parser of untrusted input.
 //!
-//! Two drivers call them: `cargo fuzz run NAME` (libFuzzer, guided by coverage, needs nightly), and the stable
-//! `gateway/tests/fuzz`, which replays every file of `corpus/NAME` and mutates it for a while from a seed.
+//! Two drivers call them: `cargo fuzz run NAME` (libFuzzer, coverage-guided, needs nightly), and
+//! `gateway/tests/fuzz` on stable, which replays every file in `corpus/NAME` and then mutates it
+//! for a while from a seed.
 //!
-//! Always true of a target: it takes any bytes, it ends, and a panic in it is a bug: in the parser, or of a property
-//! that is asserted here (what is read and written again reads the same; a decoder does not care how its input is
-//! cut; nothing that comes out is larger than what was declared).
+//! Always true: a target accepts any bytes and terminates. A panic is a bug in the parser or a
+//! violation of a property asserted here: values round-trip, a decoder's output does not depend on
+//! how its input is split, and no output is larger than declared.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -77,7 +78,7 @@ fn text(data: &[u8]) -> &str {
     std::str::from_utf8(data).unwrap_or_default()
 }
 
-/// The first byte, to choose by, and the rest.
+/// Splits off the first byte as a selector.
 fn choice(data: &[u8]) -> (u8, &[u8]) {
     data.split_first()
         .map_or((0, data), |(first, rest)| (*first, rest))
@@ -110,7 +111,7 @@ fn keys() -> KeyStore {
     keys
 }
 
-/// Lines `name: value` as headers, without invalid ones.
+/// Parses `name: value` lines as headers, skipping invalid ones.
 fn headers(lines: &str) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for line in lines.lines() {
@@ -135,7 +136,7 @@ fn head(headers: &HeaderMap) -> Head<'_> {
     }
 }
 
-/// A request with a signature in its headers: made-up signatures are refused, real ones accepted.
+/// A request signed in its headers: forged signatures are rejected and valid ones accepted.
 pub fn sigv4_header(data: &[u8]) {
     let mut headers = headers(text(data));
     let _ = header_rules::check(&headers);
@@ -173,8 +174,8 @@ pub fn sigv4_header(data: &[u8]) {
     }
 }
 
-/// Path and query, then headers, signed with Version 2 in the header and in the URL: made-up signatures are refused, real ones
-/// accepted, and for their path only.
+/// Path and query, then headers, signed with Version 2 in the header and in the URL. Forged
+/// signatures are rejected, and valid ones are accepted only for their own path.
 pub fn sigv2(data: &[u8]) {
     let (target, lines) = text(data).split_once('\n').unwrap_or((text(data), ""));
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -238,7 +239,7 @@ pub fn sigv2(data: &[u8]) {
     assert!(check(&format!("{path}x"), &url, &headers).is_err());
 }
 
-/// A query, then headers: what is empty or repeated is settled once and for all.
+/// A query, then headers: normalizing empty and repeated values is idempotent.
 pub fn empty_and_repeated(data: &[u8]) {
     let (query, lines) = text(data).split_once('\n').unwrap_or((text(data), ""));
     let mut headers = headers(lines);
@@ -274,7 +275,7 @@ pub fn sigv4_query(data: &[u8]) {
     let Ok(pairs) = canonical::query_pairs(query) else {
         return;
     };
-    // `canonical::query` leaves out pairs of this name, and there are none.
+    // `canonical::query` omits pairs with this name, which no pair has.
     let nobody = "\0\0".repeat(1 + query.len());
     let once = canonical::query(&pairs, &nobody);
     let mut again = canonical::query_pairs(&once).unwrap();
@@ -358,7 +359,7 @@ pub fn access_policy(data: &[u8]) {
                 let is_open = matches!(says(Who::Nobody), Verdict::Allow(_));
                 assert!(
                     !is_open || policy.is_public(),
-                    "open, and not called public"
+                    "allows anonymous access but is not classified as public"
                 );
                 let is_silent = says(ann) == Verdict::Nothing;
                 assert!(action != Action::ManageUsers || is_silent);
@@ -385,12 +386,12 @@ pub fn policy(data: &[u8]) {
     };
     assert!(
         policy.allow(&fields, u64::MAX).is_err(),
-        "every policy ends"
+        "every policy expires"
     );
     let allowed = policy.allow(&fields, 0);
     assert_eq!(policy.allow(&fields, 0), allowed);
     if allowed.is_ok() {
-        // Another field without a condition must be refused, except for the ignored ones.
+        // An extra field without a condition must be rejected, unless it is an ignored one.
         let mut more = fields.clone();
         more.push(("x-ignore-more".to_owned(), "x".to_owned()));
         assert_eq!(policy.allow(&more, 0), allowed);
@@ -416,7 +417,7 @@ pub fn form(data: &[u8]) {
         let body = http_body_util::StreamBody::new(futures::stream::iter(pieces));
         let body = client_body(body)?;
         let mut form = Form::new(body, "X", Leftover::default());
-        // All bytes are there, so nothing waits.
+        // All bytes are available, so nothing waits.
         let fields = form.fields().now_or_never().unwrap().ok()?;
         let mut file = Vec::new();
         let poll = |form: &mut Form| {
@@ -436,7 +437,8 @@ pub fn form(data: &[u8]) {
     assert_eq!(read(data.len()), read(usize::from(step)));
 }
 
-/// The fields of a form, one a line: made-up signatures of its policy are refused, real ones of both versions accepted.
+/// Form fields, one per line: forged policy signatures are rejected, and valid ones of both
+/// versions accepted.
 pub fn form_signature(data: &[u8]) {
     let lines = text(data).lines().filter_map(|line| line.split_once(':'));
     let mut fields: Vec<(String, String)> = lines
@@ -489,7 +491,7 @@ pub fn form_signature(data: &[u8]) {
     }
 }
 
-/// What another store answers to the command line.
+/// Responses from another store, as parsed by the CLI.
 pub fn answers(data: &[u8]) {
     if let Some(answer) = Element::parse(text(data)) {
         let _ = url_decoded(answer.text_of("Key"));
@@ -638,7 +640,7 @@ where
     true
 }
 
-/// Documents of requests, and the step before s3s parses them.
+/// XML request bodies, and the preprocessing before s3s parses them.
 pub fn xml(data: &[u8]) {
     let (kind, data) = choice(data);
     let Ok(plain) = request_xml::plain(Bytes::copy_from_slice(data)) else {
@@ -646,7 +648,7 @@ pub fn xml(data: &[u8]) {
     };
     // A second pass changes nothing, unless unquoted text looks like a CDATA section.
     assert!(plain.len() <= data.len() * 5 + 16);
-    // Text that quick-xml normalises or XML does not allow comes back different.
+    // Text that quick-xml normalizes or XML does not allow does not round-trip.
     let holds =
         |text: &str| !text.contains(|c: char| c < ' ' || c == '\u{fffe}' || c == '\u{ffff}');
     match kind % 6 {
@@ -756,10 +758,10 @@ pub fn copy_source(data: &[u8]) {
 pub fn minio_body(data: &[u8]) {
     let key = BodyKey::new([7; 32]);
     let made_up = Sealed::read(data).and_then(|sealed| sealed.open(&key));
-    assert!(made_up.is_err(), "nobody makes one up");
+    assert!(made_up.is_err(), "a forged body must not decrypt");
     let mut body = seal(data, &key, &[1; 32], [2; 8]);
     assert_eq!(Sealed::read(&body).unwrap().open(&key).unwrap(), data);
-    // Behind salt and algorithm, which decide about the key.
+    // Skip the salt and algorithm, which determine the key.
     let at = 33 + data.len() % (body.len() - 33);
     body[at] ^= 1;
     assert!(Sealed::read(&body).unwrap().open(&key).is_err());
@@ -780,7 +782,7 @@ pub fn tokens(data: &[u8]) {
     let at = data.len() % changed.len();
     changed[at] = if changed[at] == b'A' { b'B' } else { b'A' };
     assert_eq!(key.open(listing, text(&changed)), None);
-    assert_eq!(key.open(listing, text(data)), None, "nobody makes one up");
+    assert_eq!(key.open(listing, text(data)), None, "a forged token must not open");
     if let Some(id) = VersionId::parse(text(data)) {
         assert_eq!(id.to_string(), text(data));
     }
@@ -813,7 +815,7 @@ pub fn tags(data: &[u8]) {
     );
 }
 
-/// CORS rules, a line for each field, and what a browser asks.
+/// A browser request followed by CORS rules, one line per field.
 pub fn cors_rules(data: &[u8]) {
     let mut lines = text(data).lines();
     let mut next = || lines.next().unwrap_or_default();
@@ -854,7 +856,7 @@ pub fn cors_rules(data: &[u8]) {
     let preflight = cors::preflight(&rules, origin, method, &headers);
     assert!(
         preflight.is_none() || actual.is_some(),
-        "a question is never easier than the request"
+        "a preflight must not be more permissive than the actual request"
     );
     for rule in &rules {
         if !origin.is_empty()
@@ -907,8 +909,8 @@ pub fn records(data: &[u8]) {
     }
 }
 
-/// What the core reads from its disk: entries, manifests, the ledger of places. Checksums are verified before, so damage
-/// does not get here, but a bug could.
+/// Data that the core reads from disk: entries, manifests and the location ledger. Checksums are
+/// verified first, so only a bug, not disk corruption, could produce bad input here.
 pub fn rows(data: &[u8]) {
     use minikv_core::engine::{manifest, place_ledger};
     use minikv_core::state::entry;

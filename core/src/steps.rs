@@ -1,16 +1,20 @@
-//! What one request waits for, step by step. Whoever begins a request records it; each part of the core says what it waits for.
+//! Per-request timing of waits. The code that starts a request starts a recording, and each part of
+//! the core reports its waits.
 //!
 //! ```text
 //!   gateway:  recorded(recording, handle the request)
 //!   core:         waits(Step::Commit, group, write to the log)   ──> one line of the recording
 //! ```
 //! Always true:
-//! * a step is a wait: what is ready at once is not recorded, and costs no look at the clock;
-//! * where nobody records (background work, commands of other nodes), a step costs a look at a thread's variable;
-//! * a recording has a fixed size, however long the request: the same step of the same group is one line, with how often and for how long;
-//! * nothing depends on a recording.
+//! * a step is a wait: an operation that is ready immediately is not recorded and does not read the
+//!   clock;
+//! * without a recording (background work, commands from other nodes), a step costs one
+//!   thread-local read;
+//! * a recording has a fixed size, however long the request: repeats of a step in the same group
+//!   share one line, with a count and a total duration;
+//! * no behavior depends on a recording.
 //!
-//! Elsewhere: what becomes of a recording. The core does not know.
+//! Elsewhere: how a recording is used. The core does not know.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -25,33 +29,34 @@ use pin_project_lite::pin_project;
 use crate::env::clock::{self, Instant};
 use crate::ids::GroupId;
 
-/// Lines of a recording. A request that needs more (a transaction over many groups) has its first ones.
+/// Maximum lines per recording. A request that needs more (a transaction over many groups) keeps
+/// the first ones.
 const MAX_LINES: usize = 12;
-/// Notes of a recording.
+/// Maximum notes per recording.
 const MAX_NOTES: usize = 4;
 
-/// What is waited for.
+/// The thing that a request waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// A place among the requests that are handled at a time.
+    /// An admission slot, which limits the number of concurrent requests.
     Admission,
-    /// The client, for bytes of the body.
+    /// Body bytes from the client.
     Receive,
     /// Checksums, encryption and compression of a large body, on their own threads.
     Encode,
     /// Frames of a large body, until they are durable on a majority.
     Stage,
-    /// Room in the log, because the disk is behind.
+    /// Capacity in the log, when the disk is falling behind.
     Room,
     /// The entry, until it is durable on a majority.
     Commit,
-    /// The state machine, for the answer to a committed entry.
+    /// The state machine, for the result of a committed entry.
     Apply,
     /// The leader on another node, which commits and applies.
     Leader,
     /// The confirmation that a read sees everything acknowledged before it.
     ReadIndex,
-    /// Rows of a group that lies on other nodes.
+    /// Rows of a remote group.
     RemoteRows,
     /// Bytes of an object, from this disk or another node's.
     ReadContent,
@@ -75,21 +80,21 @@ impl Step {
     }
 }
 
-/// One line of a recording. Times count from its beginning.
+/// One line of a recording. Times are relative to the start of the recording.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Line {
     pub step: Step,
     pub group: Option<GroupId>,
-    /// Of the first time.
+    /// When the first wait began.
     pub began: Duration,
-    /// Of the last time. `None`: it goes on.
+    /// When the last wait ended. `None` if a wait is still in progress.
     pub ended: Option<Duration>,
-    /// All times together. Those that overlap count each.
+    /// The sum of all waits. Overlapping waits each count in full.
     pub waited: Duration,
     pub times: u32,
 }
 
-/// What one request has waited for until now.
+/// The waits of one request so far.
 #[derive(Debug)]
 pub struct Recording {
     began: Instant,
@@ -107,7 +112,7 @@ struct Lines {
 #[derive(Clone, Copy, Debug)]
 struct Open {
     line: Line,
-    /// How many of its waits go on.
+    /// The number of waits still in progress.
     running: u32,
 }
 
@@ -139,14 +144,14 @@ impl Recording {
         lines.map(shown).collect()
     }
 
-    /// What was noted last under this name.
+    /// The latest note with this name.
     pub fn note(&self, name: &str) -> Option<String> {
         let lines = self.lines.lock();
         let found = lines.notes.iter().find(|(known, _)| *known == name);
         found.map(|(_, text)| text.clone())
     }
 
-    /// The place of the line. `None`: there are too many.
+    /// Returns the index of the line, or `None` if the recording is full.
     fn enter(&self, step: Step, group: Option<GroupId>, now: Instant) -> Option<usize> {
         let mut lines = self.lines.lock();
         for (place, slot) in lines.lines.iter_mut().enumerate() {
@@ -188,7 +193,7 @@ tokio::task_local! {
     static CURRENT: Arc<Recording>;
 }
 
-/// Records what this future waits for. What it spawns is not recorded.
+/// Records the waits of this future, but not those of the tasks it spawns.
 pub fn recorded<F: Future>(
     recording: Arc<Recording>,
     future: F,
@@ -196,7 +201,7 @@ pub fn recorded<F: Future>(
     CURRENT.scope(recording, future)
 }
 
-/// Records what one poll begins to wait for: for bodies, which are no futures.
+/// Records the waits that begin during one poll. Used for bodies, which are not futures.
 pub fn recorded_once<T>(recording: &Arc<Recording>, poll: impl FnOnce() -> T) -> T {
     CURRENT.sync_scope(recording.clone(), poll)
 }
@@ -206,7 +211,7 @@ pub fn number(number: u64) {
     let _ = CURRENT.try_with(|recording| recording.number.store(number, Ordering::Relaxed));
 }
 
-/// Notes something that may explain the answer. A later note of the same name replaces it.
+/// Adds a note that may explain the response. A later note with the same name replaces it.
 pub fn note(name: &'static str, text: impl FnOnce() -> String) {
     let _ = CURRENT.try_with(|recording| {
         let text = text();
@@ -241,7 +246,7 @@ pub fn begin(step: Step, group: Option<GroupId>) -> Waiting {
 }
 
 impl Waiting {
-    /// Another step began at `at`, and ends now.
+    /// Ends this wait at `at`, and records `step` from then until now.
     pub fn then(mut self, step: Step, at: Option<Instant>) {
         if let (Some(at), Some((recording, place, from))) = (at, self.of.take()) {
             recording.leave(place, from, at);
@@ -327,9 +332,9 @@ mod tests {
         said.collect()
     }
 
-    /// A request of ten frames has one line for them, and one for what it waits for now.
+    /// Ten frames share one line, and the wait in progress has another.
     #[test]
-    fn a_recording_says_what_was_waited_for_and_what_is() {
+    fn recording_shows_finished_and_ongoing_waits() {
         sim::run(1, async {
             let recording = Recording::begin();
             let request = async {
@@ -356,7 +361,7 @@ mod tests {
                 ("read content", 66, None, 0, 1),
             ];
             assert_eq!(said(&recording), expected);
-            // Its client has left.
+            // The client disconnects.
             request.abort();
             sleep(1).await;
             assert_eq!(said(&recording)[3].2, Some(100));
@@ -364,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recording_does_not_grow() {
+    fn recording_size_is_bounded() {
         sim::run(1, async {
             let recording = Recording::begin();
             let request = async {
@@ -376,7 +381,7 @@ mod tests {
             recorded(recording.clone(), request).await;
             assert_eq!(recording.lines().len(), MAX_LINES);
             assert_eq!(recording.note("rule").as_deref(), Some("999"));
-            // Nobody records here.
+            // No recording is active here.
             waits(Step::Commit, GROUP, sleep(1)).await;
             note("rule", || "another".to_owned());
             assert_eq!(recording.note("rule").as_deref(), Some("999"));

@@ -1,4 +1,5 @@
-//! `cargo bench`: prints what each operation costs, as `docs/performance.md` has it. `cargo bench -- 10` measures for ten seconds each.
+//! `cargo bench` prints the cost of each operation, as listed in `docs/performance.md`.
+//! `cargo bench -- 10` measures each for ten seconds.
 #![allow(
     clippy::disallowed_methods,
     reason = "it runs programs, and measures real time"
@@ -7,7 +8,7 @@
 use std::path::Path;
 use std::process::{Command, exit};
 
-/// Quick, and still some seconds of CPU for each operation.
+/// Short, but still several seconds of CPU time per operation.
 const SECONDS: &str = "3";
 
 fn run(command: &mut Command) {
@@ -23,7 +24,7 @@ fn run(command: &mut Command) {
 
 fn main() {
     let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    // Cargo adds words of its own.
+    // Cargo adds its own arguments.
     let seconds = std::env::args().find(|word| word.parse::<u32>().is_ok());
     let tools = ["-p", "minikv", "-p", "s3load", "-p", "null-s3"];
     let mut build = Command::new(env!("CARGO"));

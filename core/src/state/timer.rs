@@ -1,19 +1,21 @@
-//! Times to live: a key is there until its time-out is committed.
+//! Time to live (TTL): a key exists until its time-out entry is committed.
 //!
 //! ```text
-//!   put, renew  ──> a timer row, which the row of the key names; in the order of the entries that set them
-//!   time out    ──> the timers that the leader has waited for: their keys are deleted
+//!   put, renew  ──> a timer row, referenced by the key's row; timers are sorted in log order
+//!   time out    ──> lists the timers that expired on the leader; their keys are deleted
 //! ```
 //! Always true:
-//! * Only the newest version of a key has a timer, and at most one. Whatever makes another version the newest deletes it. A renewal
-//!   puts a new one in its place.
-//! * So a time-out names a renewal, not a version: one that comes late, twice or for an older timer finds no row, and does nothing.
-//! * No rule here looks at a clock, and neither does a read.
+//! * Only the newest version of a key has a timer, and at most one. It is deleted when another
+//!   version becomes the newest, and replaced by a renewal.
+//! * A time-out therefore identifies a renewal, not a version. A late, duplicate or outdated
+//!   time-out finds no row and does nothing.
+//! * Neither these rules nor reads consult a clock.
 //!
-//! A time-out acts as a delete of the key. With versions, a delete marker hides what was there, object lock or not; without, the
-//! version is removed. A version that a delete uncovers stays for ever.
+//! A time-out acts as a delete of the key. With versioning, a delete marker hides the object,
+//! regardless of object lock. Without it, the version is removed. A version that a delete exposes
+//! never expires.
 //!
-//! Elsewhere: who waits (`leader::timers`).
+//! Elsewhere: waiting for timers to expire (`leader::timers`).
 
 use std::time::Duration;
 
@@ -32,12 +34,13 @@ use crate::types::content::Malformed;
 
 /// 100 years.
 const MAX_TTL_MS: u64 = 100 * 365 * 86_400_000;
-/// Timers that one entry may name.
+/// Maximum number of timers in one entry.
 pub(crate) const MAX_TIMED_OUT: usize = 64;
-/// An entry that has come to so many engine operations leaves the other timers to the next.
+/// Once an entry exceeds this many engine operations, its remaining timers are left for the next
+/// entry.
 const OPERATIONS_PER_ENTRY: u32 = 600;
 
-/// For entries: in milliseconds, rounded up. 0: for ever.
+/// Encodes a TTL for an entry, in milliseconds, rounded up. 0 means no expiry.
 pub(crate) fn ttl_to_wire(ttl: Option<Duration>) -> u64 {
     ttl.map_or(0, |ttl| {
         let ms = ttl.as_nanos().div_ceil(1_000_000);
@@ -56,7 +59,7 @@ pub(super) fn check_ttl(ttl_ms: u64) -> Result<(), Malformed> {
     }
 }
 
-/// Whether an entry gives a version that it makes a time to live.
+/// Whether the entry creates a version with a TTL.
 pub(super) fn sets_one(body: &Body) -> bool {
     let has_ttl = |new: &Option<wire::NewVersion>| new.as_ref().is_some_and(|new| new.ttl_ms > 0);
     let part_has = |part: &Option<wire::TxnPart>| {
@@ -92,7 +95,7 @@ impl Applying<'_> {
         if let Some(gone) = current.timer.take() {
             let name = gone
                 .name
-                .ok_or_else(|| damaged(&place.current(), "a timer without a name"))?;
+                .ok_or_else(|| damaged(&place.current(), "timer has no name"))?;
             self.ledger.delete(key_of(name))?;
         }
         if ttl_ms == 0 {
@@ -113,7 +116,7 @@ impl Applying<'_> {
         Ok(())
     }
 
-    /// Time to live counts anew for the newest version, which stays the same one.
+    /// Restarts the TTL of the newest version without creating a new version.
     pub fn renew(&mut self, renew: &wire::Renew) -> Result<Done, Stop> {
         let place = self.place(renew.target.as_ref())?;
         check_ttl(renew.ttl_ms)?;
@@ -131,7 +134,7 @@ impl Applying<'_> {
         Ok(answer)
     }
 
-    /// Answers whether keys are left that could not be removed now.
+    /// Returns whether any keys remain that could not be removed yet.
     pub fn time_out(&mut self, out: &wire::TimeOut) -> Result<Done, Stop> {
         if out.timers.len() > MAX_TIMED_OUT {
             return Err(unsupported("more than 64 timers in one entry"));
@@ -142,7 +145,7 @@ impl Applying<'_> {
                 more = true;
                 break;
             }
-            // Without a row, the key was renewed or written since, or it is gone.
+            // No row means that the key has since been renewed, overwritten or deleted.
             if let Some(timer) = self.ledger.row::<row::Timer>(&key_of(*name))? {
                 more |= !self.time_out_key(*name, &timer)?;
             }
@@ -150,7 +153,7 @@ impl Applying<'_> {
         Ok(Done::More(more))
     }
 
-    /// False: an undecided transaction holds the key.
+    /// Returns false if an undecided transaction holds the key.
     fn time_out_key(&mut self, name: row::TimerName, timer: &row::Timer) -> Result<bool, Stop> {
         let place = self.place_of(timer)?;
         let current = self.current_row(&place)?;
@@ -160,18 +163,19 @@ impl Applying<'_> {
         let named = current.timer.and_then(|timer| timer.name);
         let is_its = crate::planted!("time-out-by-sequence", true, named == Some(name));
         if !is_its {
-            return Err(damaged(&key_of(name), "a timer that its key does not name").into());
+            return Err(damaged(&key_of(name), "timer is not referenced by its key").into());
         }
         self.delete_key(&place, current)?;
         Ok(true)
     }
 
-    /// With the facts that the group has. They are the newest: a change of a bucket is answered when all groups have it.
+    /// Uses the group's own bucket state. It is current, because a bucket change is acknowledged
+    /// only once all groups have it.
     fn place_of(&mut self, timer: &row::Timer) -> Result<Place, Stop> {
         let bucket = BucketId(timer.bucket);
         let key: Bytes = timer.key.clone();
         let facts = self.bucket(bucket)?.and_then(|row| row.facts);
-        let facts = facts.ok_or_else(|| damaged(&keys::bucket(bucket), "no facts"))?;
+        let facts = facts.ok_or_else(|| damaged(&keys::bucket(bucket), "bucket state is missing"))?;
         let versioning = of_row(
             row::Versioning::try_from(facts.versioning).map_err(|_| Malformed("versioning")),
         )?;

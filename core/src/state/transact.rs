@@ -1,6 +1,6 @@
 //! A transaction within one group: checks and writes in one entry.
 //!
-//! Always true: either every check holds and every write is applied, or nothing changes.
+//! Always true: either every check passes and every write is applied, or nothing changes.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use super::put::checked;
 use crate::types::Refusal;
 use crate::types::content::Malformed;
 
-/// Checks and writes of one group. Each may take a dozen engine operations.
+/// Maximum number of checks and writes per group. Each may take a dozen engine operations.
 pub const MAX_ITEMS: usize = 64;
 
 impl Applying<'_> {
@@ -89,7 +89,8 @@ pub(super) fn inline_pieces(part: &wire::TxnPart) -> u32 {
     part.writes.iter().filter(inline).count() as u32
 }
 
-/// A part keeps its size limit, and writes no key twice: a key holds one intent.
+/// Checks that a part is within the size limit and writes no key twice, because a key can hold only
+/// one intent.
 pub(super) fn check_part(part: &wire::TxnPart) -> Result<(), Stop> {
     if part.checks.len() + part.writes.len() > MAX_ITEMS {
         return Err(unsupported("more than 64 checks and writes in one group"));

@@ -8,9 +8,10 @@
 //! Complete does not rewrite parts: the version points at the upload, whose rows never change again.
 //!
 //! Always true:
-//! * Every part raises the counter. Complete was planned at some counter, and applies only if no part came since.
-//! * An upload ends once: completed or freed. What comes later finds no open upload.
-//! * Complete is repeatable as long as its version lives.
+//! * Every part increments the counter. Complete is planned at one counter value, and applies only
+//!   if no part has arrived since.
+//! * An upload ends once: it is completed or freed. Later commands find no open upload.
+//! * Complete is idempotent for as long as its version exists.
 
 use minikv_proto::{entry as wire, row};
 
@@ -26,7 +27,7 @@ use crate::types::content::{Malformed, upload_name, vshard_of};
 use crate::types::{Refusal, Written};
 
 const MAX_PART: u32 = 10_000;
-/// Uploads that one entry may let expire.
+/// Maximum number of uploads that one entry may expire.
 const MAX_EXPIRED: usize = 100;
 
 impl Applying<'_> {
@@ -248,7 +249,7 @@ impl Applying<'_> {
     }
 }
 
-/// The answer that Complete gave the first time.
+/// The result of the original Complete.
 fn completed_before(place: &Place, completed: &row::Completed) -> Completed {
     Completed {
         written: Written {
@@ -261,7 +262,7 @@ fn completed_before(place: &Place, completed: &row::Completed) -> Completed {
     }
 }
 
-/// Ranges must rise and hold valid part numbers only.
+/// The ranges must be ascending and contain only valid part numbers.
 fn count_parts(ranges: &[row::PartRange]) -> Result<u32, Malformed> {
     let mut next = 1;
     let mut count = 0;

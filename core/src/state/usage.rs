@@ -1,9 +1,12 @@
-//! Usage: what is stored, counted by bucket and tenant, and the room that is left under a limit.
+//! Usage accounting by bucket and tenant, and the capacity that remains under a quota.
 //!
 //! Always true:
-//! * bytes = the sizes of all versions, and of parts that belong to no version; reserved = what open stages and intents hold.
-//! * Usage changes in the entry that changes what it counts. A recount of all rows gives the same numbers.
-//! * Under a limit, an entry takes no more than the group's allowance holds. Otherwise it is tried again after the next deal.
+//! * bytes = the sizes of all versions, and of parts that belong to no version; reserved = the
+//!   amount held by open stages and intents.
+//! * Usage is updated in the same entry as the data it counts. A recount of all rows gives the same
+//!   numbers.
+//! * Under a quota, an entry uses no more than the group's quota share. Otherwise it is retried
+//!   after the next quota allocation.
 
 use minikv_proto::row;
 
@@ -24,7 +27,7 @@ pub(super) struct Delta {
     pub uploads: i64,
     pub reserved: i64,
     pub reserved_versions: i64,
-    /// Those of the markers that hide an object.
+    /// The subset of `markers` that hide an object.
     pub hiding_markers: i64,
 }
 
@@ -59,7 +62,7 @@ impl Delta {
         }
     }
 
-    /// Reserves room for bytes and versions to come, or gives it back.
+    /// Reserves or releases capacity for future bytes and versions.
     pub fn reserve(bytes: i64, versions: i64) -> Delta {
         Delta {
             reserved: bytes,
@@ -79,7 +82,7 @@ impl Delta {
         self.hiding_markers += other.hiding_markers;
     }
 
-    /// What it takes from an allowance: bytes, and objects (`Usage::counted`).
+    /// The amount taken from a quota share: bytes and objects (`Usage::counted`).
     pub fn takes(&self) -> (i64, i64) {
         (
             self.bytes + self.reserved,
@@ -102,7 +105,8 @@ impl std::ops::Add for Delta {
 pub(super) struct Charges {
     buckets: Vec<(BucketId, Delta)>,
     tenants: Vec<(TenantId, Delta)>,
-    /// The room was found when a transaction was prepared. Its commit cannot be refused.
+    /// The capacity was reserved when the transaction was prepared, so its commit cannot be
+    /// rejected.
     pub must_fit: bool,
 }
 
@@ -120,11 +124,11 @@ fn add_to<T: PartialEq>(list: &mut Vec<(T, Delta)>, name: T, delta: Delta) {
 }
 
 impl Applying<'_> {
-    /// Notes a change of usage for `book`.
+    /// Records a usage change for `book` to apply.
     pub fn charge(&mut self, bucket: BucketId, delta: Delta) -> Result<(), Stop> {
         let row = self.bucket(bucket)?;
         let Some(facts) = row.and_then(|row| row.facts.as_ref()) else {
-            return Err(damaged(&keys::bucket(bucket), "usage of a bucket without facts").into());
+            return Err(damaged(&keys::bucket(bucket), "usage charged to a bucket that has no state").into());
         };
         let tenant = TenantId(facts.tenant);
         add_to(&mut self.charges.buckets, bucket, delta);
@@ -132,7 +136,7 @@ impl Applying<'_> {
         Ok(())
     }
 
-    /// Books all changes of usage, if the allowances hold enough, and writes the rows of buckets.
+    /// Applies all usage changes if the quota shares cover them, and writes the bucket rows.
     pub fn book(&mut self) -> Result<(), Stop> {
         let charges = std::mem::take(&mut self.charges);
         for (bucket, delta) in charges.buckets {
@@ -181,7 +185,7 @@ fn count(usage: &mut row::Usage, delta: &Delta) -> Option<()> {
     Some(())
 }
 
-/// Usage counted from all rows. `book` must come to the same.
+/// Recounts usage from all rows. `book` must produce the same numbers.
 #[cfg(test)]
 pub(super) mod recount {
     use std::collections::BTreeMap;

@@ -1,13 +1,15 @@
-//! The versions of a key: which is the newest, which is "null", what a write replaces, what a delete uncovers.
+//! The versions of a key: the newest and the null version, and how writes replace and deletes
+//! expose versions.
 //!
 //! ```text
 //!   current row   newest version, null_seq, intent
 //!   older rows    the other versions, newest first
 //! ```
 //! Always true:
-//! * Sequences fall along the older rows, and the newest version has the highest one.
-//! * A key has at most one null version, and its place is known: the newest, or `null_seq` among the older ones.
-//! * Last-Modified never goes back from one version of a key to the next.
+//! * Sequence numbers decrease along the older rows, and the newest version has the highest.
+//! * A key has at most one null version. It is either the newest version or the older one at
+//!   `null_seq`.
+//! * Last-Modified never decreases from one version of a key to the next.
 
 use minikv_proto::row;
 
@@ -17,7 +19,7 @@ use super::ledger::{damaged, decode};
 use super::usage::Delta;
 use crate::types::Refusal;
 
-/// Names a version of a key.
+/// Identifies a version of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum VersionRef {
     Null,
@@ -63,7 +65,8 @@ impl Applying<'_> {
         })
     }
 
-    /// Makes `new` the newest version, for so long (0: for ever). A null version replaces the null version; all others stay.
+    /// Makes `new` the newest version, with a TTL of `ttl_ms` (0 for none). A null version replaces
+    /// the existing null version; all other versions are kept.
     pub fn install(
         &mut self,
         place: &Place,
@@ -94,7 +97,7 @@ impl Applying<'_> {
             Some(former) => {
                 assert!(
                     former.seq < newest.seq,
-                    "versions of a key come in the order of their sequences"
+                    "versions of a key must be installed in sequence order"
                 );
                 if former.null {
                     current.null_seq = former.seq;
@@ -133,8 +136,8 @@ impl Applying<'_> {
             .row(&keys::older(place.vshard, place.bucket, &place.key, seq))?)
     }
 
-    /// The object that a command changes: the newest version, or the named one. A delete marker is refused; the gateway looks
-    /// again to tell its client what is there.
+    /// Finds the object that a command modifies: the newest version, or the specified one. A delete
+    /// marker is rejected; the gateway then reads the key again to give its client the details.
     pub fn find_object(
         &mut self,
         place: &Place,
@@ -153,7 +156,8 @@ impl Applying<'_> {
         Ok(found)
     }
 
-    /// Removes a version that `find` found. If it was the newest, the next older one takes its place.
+    /// Removes a version returned by `find`. If it was the newest, the next older version becomes
+    /// the newest.
     pub fn remove(
         &mut self,
         place: &Place,
@@ -213,13 +217,13 @@ impl Applying<'_> {
         let version = self
             .ledger
             .row(&key)?
-            .ok_or_else(|| damaged(&key, "the null version is not there"))?;
+            .ok_or_else(|| damaged(&key, "the null version is missing"))?;
         self.ledger.delete(key)?;
         Ok(version)
     }
 
-    /// Gives back the content and room of a version that no row holds any more. Every removed version comes through here, so
-    /// this is where object lock is enforced.
+    /// Releases the content and usage of a version that is no longer in any row. Every removed
+    /// version passes through here, so this is where object lock is enforced.
     fn drop_version(&mut self, place: &Place, gone: row::Version) -> Result<(), Stop> {
         self.check_lock(&gone)?;
         self.charge(place.bucket, Delta::version(&gone, -1))?;

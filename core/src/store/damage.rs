@@ -1,13 +1,13 @@
-//! What is damaged on this node and what was repaired since the start: the lists that `minikv status` shows.
+//! The lists of damaged and repaired data on this node since startup, as shown by `minikv status`.
 //!
 //! Always true:
 //! * a damaged item is listed until it is repaired, dropped or found intact;
-//! * a damaged spot of which nobody knows what lay there is listed until everything that rows name was read and found
-//!   intact;
-//! * a lost segment is one line, not one for each item;
-//! * both lists are bounded. What does not fit is logged all the same.
+//! * a damaged log position with unknown contents is listed until all referenced data has been read
+//!   and found intact;
+//! * a lost segment is one line, not one per item;
+//! * both lists are bounded. Entries that do not fit are still logged.
 //!
-//! Elsewhere: who looks for damage (`node::scrubber`) and who repairs it (`repair`).
+//! Elsewhere: finding damage (`node::scrubber`) and repairing it (`repair`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use crate::log::{Item, LostSegment, Stream};
 use crate::state::apply::Dropped;
 
-/// Lines in each list.
+/// Maximum lines in each list.
 const MAX_LISTED: usize = 1000;
 
 #[derive(Default)]
@@ -42,9 +42,9 @@ struct Note {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Subject {
-    /// The bytes that lie here do not verify.
+    /// The stored bytes fail verification.
     Damaged(Item),
-    /// The item should lie here and has no place.
+    /// The item should be stored on this node but has no location.
     Missing(Item),
     /// A damaged position of the log. Only the scrubber can tell whether anything there is still needed.
     Spot,
@@ -78,7 +78,7 @@ impl DamageNotes {
             .entry((lost.stream, lost.number))
             .or_insert_with(|| {
                 let what = lost.to_string();
-                tracing::error!(%what, "damage; `minikv verify` lists the affected objects");
+                tracing::error!(%what, "damaged data detected; `minikv verify` lists the affected objects");
                 SegmentNote {
                     what,
                     has_unindexed_items,
@@ -95,7 +95,7 @@ impl DamageNotes {
             .collect()
     }
 
-    /// The lost segments, a line each.
+    /// The lost segments, one line each.
     pub(crate) fn segment_lines(&self) -> Vec<((Stream, u32), String)> {
         let segments = self.segments.lock();
         let notes = segments.iter().take(MAX_LISTED);
@@ -114,13 +114,13 @@ impl DamageNotes {
         if damaged.iter().any(|known| known.what == what) {
             return;
         }
-        tracing::error!(%what, "damage");
+        tracing::error!(%what, "damaged data detected");
         if damaged.len() < MAX_LISTED {
             damaged.push(Note { about, what });
         }
     }
 
-    /// What is damaged, a line each.
+    /// All known damage, one line each.
     pub(crate) fn lines(&self) -> Vec<String> {
         let segments = self.segment_lines().into_iter().map(|(_, what)| what);
         let damaged = self.damaged.lock();
@@ -129,7 +129,7 @@ impl DamageNotes {
             .collect()
     }
 
-    /// What is damaged: each item, or `None` for a spot of which nobody knows what lay there.
+    /// All damaged items. The item is `None` for a log position with unknown contents.
     pub(crate) fn known(&self) -> Vec<(Option<Item>, String)> {
         let damaged = self.damaged.lock();
         let known = damaged.iter();
@@ -138,7 +138,7 @@ impl DamageNotes {
             .collect()
     }
 
-    /// No row names these any more, so their damage concerns nobody.
+    /// Forgets damage to items that are no longer referenced by any row.
     pub(super) fn forget(&self, dropped: &Dropped) {
         let mut damaged = self.damaged.lock();
         if damaged.is_empty() {
@@ -152,8 +152,8 @@ impl DamageNotes {
         });
     }
 
-    /// The item is intact where it lies now. Returns what was noted of it, perhaps of a copy that is not needed any
-    /// more.
+    /// Records that the item is intact at its current location. Returns its damage note, which may
+    /// describe a copy that is no longer needed.
     pub(crate) fn note_intact(&self, item: Item) -> Option<String> {
         let mut damaged = self.damaged.lock();
         let is_of_item = |note: &mut Note| note.about.item() == Some(item);
@@ -161,8 +161,8 @@ impl DamageNotes {
         gone.into_iter().next().map(|note| note.what)
     }
 
-    /// Everything that rows name was read and found intact. What is left are missing items, and damaged ones that
-    /// still have a place.
+    /// Records that all referenced data was read and found intact. Only missing items, and damaged
+    /// items that still have a location, stay listed.
     pub(super) fn note_all_intact(&self, has_no_place: impl Fn(&Item) -> bool) {
         self.damaged.lock().retain(|note| match &note.about {
             Subject::Missing(_) => true,
@@ -171,12 +171,12 @@ impl DamageNotes {
         });
     }
 
-    /// The item was damaged, and was written again from another member.
+    /// Records that a damaged item was rewritten from another replica.
     pub(crate) fn note_repaired_item(&self, item: Item) {
         self.items_repaired.fetch_add(1, Ordering::Relaxed);
         let what = match self.note_intact(item) {
             Some(what) => what,
-            // It is one of many, and the line of its segment stands for all of them.
+            // The line for its lost segment covers this item and all the others.
             None if !self.segments.lock().is_empty() => return,
             None => item.to_string(),
         };
@@ -191,7 +191,7 @@ impl DamageNotes {
         }
     }
 
-    /// What was repaired since the start, a line each.
+    /// The repairs since startup, one line each.
     pub(crate) fn repaired(&self) -> Vec<String> {
         self.repaired.lock().clone()
     }

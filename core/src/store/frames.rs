@@ -1,18 +1,19 @@
-//! How a body is cut into chunks and frames, and which of their bytes make up a range. Pure.
+//! Splits a body into chunks and frames, and maps byte ranges onto them. No I/O.
 //!
 //! ```text
 //!   body  |<------- chunk 0 ------->|<------- chunk 1 ------->|<- chunk 2 ->|
 //!         | frame 0 | ... | frame 3 | frame 0 | ... | frame 3 | 0 | 1       |
 //! ```
 //! Always true:
-//! * every chunk of a run but the last is `chunk_size` long, every frame of a chunk but the last as long as the first;
-//! * nothing is empty: a run of no bytes has no chunks, a chunk has at least one frame.
+//! * every chunk of a run except the last is `chunk_size` long, and every frame of a chunk except
+//!   the last is as long as the first;
+//! * nothing is empty: a run of zero bytes has no chunks, and a chunk has at least one frame.
 
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 
-/// The longest frame: one record of the log, and one message between nodes.
+/// Maximum frame length. A frame is one log record and one message between nodes.
 pub(crate) const FRAME: u32 = 1 << 20;
 
 /// Sizes of the chunks and frames of a run. A run states its chunk size, and the frame size follows from it.
@@ -22,7 +23,7 @@ pub(crate) struct ChunkLayout {
     frame: u32,
 }
 
-/// Names a frame within a run.
+/// Identifies a frame within a run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct FrameIndex {
     /// Ordinal of the chunk.
@@ -41,7 +42,8 @@ pub(crate) struct FramePart {
 }
 
 impl ChunkLayout {
-    /// Chunks of this size have frames of 1 MiB, or one frame if they are smaller. `None`: a size that no run has.
+    /// Chunks have frames of 1 MiB, or a single frame if they are smaller. Returns `None` for an
+    /// invalid chunk size.
     pub(crate) fn of(chunk_size: u32) -> Option<ChunkLayout> {
         let frame = chunk_size.min(FRAME);
         let whole = frame > 0 && chunk_size.is_multiple_of(frame);
@@ -74,7 +76,7 @@ impl ChunkLayout {
         })
     }
 
-    /// The frames of some chunks of a run of `len` bytes, each wanted whole.
+    /// The whole frames of the given chunks in a run of `len` bytes.
     pub(crate) fn pieces_of_chunks(
         self,
         len: u64,
@@ -142,7 +144,7 @@ impl FrameBuilder {
         self.taken
     }
 
-    /// Takes from the front of `bytes` what the current frame still lacks. Returns the frame once it is full.
+    /// Fills the current frame from the front of `bytes`. Returns the frame once it is full.
     pub(crate) fn take(&mut self, bytes: &mut Bytes) -> Option<(FrameIndex, Bytes)> {
         let frame = self.layout.frame as usize;
         // A frame that arrives in one piece is not copied.
@@ -211,9 +213,9 @@ mod tests {
         }
     }
 
-    /// Every range of every length comes back as its very bytes.
+    /// Every range of a body of any length reads back exactly.
     #[test]
-    fn pieces_of_a_range_are_that_range() {
+    fn pieces_cover_exactly_the_requested_range() {
         for len in 0..40usize {
             let body: Vec<u8> = (0..len as u8).collect();
             let frames = cut_all(&body, 5);

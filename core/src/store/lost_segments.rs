@@ -1,29 +1,30 @@
-//! Segments that are lost although the location index names items in them.
+//! Lost segments that the location index still references.
 //!
 //! Always true:
 //! * a lost segment is reported once, however many items it held;
 //! * it stays reported until the file is put back, or no item in the lost part is left;
 //! * the index keeps the locations of lost items, so putting the file back makes them readable again.
 //!
-//! Elsewhere: which files are lost (`log::loss`, `log::file_check`), repair from other members (`node::background::file_check`).
+//! Elsewhere: detecting lost files (`log::loss`, `log::file_check`), repair from other replicas
+//! (`node::background::file_check`).
 
 use super::Store;
 use crate::engine::EngineError;
 use crate::ids::{GroupId, PayloadId};
 use crate::log::{Item, LostSegment, Place};
 
-/// Payloads that are looked up together.
+/// Number of payloads looked up per page.
 const PAGE: usize = 1024;
 
 impl Store {
-    /// The lost segment that took the record at this place, if there is one. Only meaningful for a place that the index names:
-    /// a segment that compaction has deleted counts as missing.
+    /// The lost segment that held the record at this location, if any. Only meaningful for a
+    /// location in the index, because a segment that compaction has deleted also counts as missing.
     fn loss_at(&self, place: Place) -> Option<LostSegment> {
         let lost = (self.log).segment_fault(place.stream, place.position.segment());
         lost.filter(|lost| lost.fault.affects(place))
     }
 
-    /// Where the index says that an item is stored, and the loss of that segment, if it is lost.
+    /// Returns an item's location according to the index and, if its segment is lost, the loss.
     pub(crate) fn locate(
         &self,
         item: &Item,
@@ -40,12 +41,12 @@ impl Store {
         }
     }
 
-    /// Whether an item is stored here, as far as that is known without reading it.
+    /// Whether an item is stored on this node, as far as is known without reading it.
     pub(crate) fn is_stored(&self, item: &Item) -> Result<bool, EngineError> {
         Ok(matches!(self.locate(item)?, Some((_, None))))
     }
 
-    /// Lost segments in which the index names items, ascending.
+    /// Lost segments that the index still references, in ascending order.
     pub(crate) fn lost_segments(&self) -> Vec<LostSegment> {
         let segments = self.places.segments().into_iter();
         let lost =
@@ -55,7 +56,8 @@ impl Store {
             .collect()
     }
 
-    /// Forgets the payloads of entries after `applied` that the log has lost. No row names them, so nothing else would.
+    /// Removes from the index the lost payloads of entries after `applied`. No row references them,
+    /// so nothing else would remove them.
     pub(crate) fn forget_lost_entries(
         &self,
         group: GroupId,

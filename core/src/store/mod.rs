@@ -1,17 +1,19 @@
-//! Where bytes lie on this node: the log that holds them and the table of their places, used together.
+//! Local data storage: the log that holds the data, combined with the location index.
 //!
 //! Always true:
-//! * a reader gets what it asked for: the record names its item and verifies, and so does an inline content's own
-//!   checksum;
-//! * when compaction has moved the bytes under a reader, their place is looked up once more, and no more than once;
-//! * bytes that do not verify are read a second time before they count as damaged: a device may also misread;
-//! * damaged bytes are replaced only by bytes that verify. These go elsewhere, and the place changes only if it is
-//!   still the damaged one;
-//! * a checkpoint of the places never claims to be complete further than it is: the claim is taken before the table
-//!   is frozen, and entries that are not applied yet hold it back.
+//! * a reader gets the data it requested: the record identifies its item and passes verification,
+//!   as does the checksum of inline content;
+//! * if compaction moves data during a read, the location is looked up again, but only once;
+//! * data that fails verification is read a second time before it counts as damaged, because a
+//!   device can misread;
+//! * damaged data is replaced only by verified data, which is written to a new location. The index
+//!   is updated only if it still points to the damaged one;
+//! * a checkpoint of the index never overstates how complete it is: the completeness mark is taken
+//!   before the index is frozen, and unapplied entries hold it back.
 //!
-//! Elsewhere: what is damaged (`damage`, `lost_segments`), what has to be fetched (`repair_queue`), whether a copy is complete (`search`),
-//! stages that end while bytes arrive (`stage_watch`), how a body becomes frames (`frames`).
+//! Elsewhere: tracking damage (`damage`, `lost_segments`), data to fetch (`repair_queue`), whether
+//! a replica is complete (`search`), stages that end while data is arriving (`stage_watch`),
+//! splitting a body into frames (`frames`).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -50,29 +52,31 @@ pub(crate) struct Store {
     pub log: Arc<Log>,
     pub places: Places,
     pub damage: DamageNotes,
-    /// All groups of the node: the places of entries that they have not applied are not recorded.
-    /// Weak, because the groups hold this store: a stopped node would never be freed.
+    /// All groups on this node. The locations of entries that they have not applied are not
+    /// recorded yet. Weak, because the groups hold this store, and a cycle would keep a stopped
+    /// node from being freed.
     groups: RwLock<Vec<Weak<dyn AppliedIndex>>>,
-    /// Items that recovery found in the log, until their group's state was asked whether it names them.
+    /// Items that recovery found in the log and that have not yet been checked against their
+    /// group's state.
     recovered: Mutex<UncheckedItems>,
-    /// Bodies of large objects that arrive now.
+    /// Number of large object bodies being received.
     pub(super) arriving: AtomicUsize,
 }
 
-/// Items that recovery found in the log and that perhaps no row names: a crash may have come after they were written
-/// and before they were forgotten.
+/// Items that recovery found in the log and that may be unreferenced, because a crash may have
+/// occurred after they were written and before they were removed from the index.
 #[derive(Default)]
 pub(crate) struct UncheckedItems {
     /// Stages with frames.
     pub stages: BTreeSet<(VShard, StageId)>,
-    /// Payloads that were repaired or moved, and that the table of places did not know.
+    /// Payloads that were repaired or moved, and that were not in the location index.
     pub payloads: BTreeSet<PayloadId>,
 }
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ReadItemError {
-    /// It has no place on this node: it was dropped meanwhile, or lost.
-    #[error("{0} is not here")]
+    /// The item has no location on this node: it was dropped in the meantime, or lost.
+    #[error("{0} is not stored on this node")]
     Absent(Item),
     #[error(transparent)]
     Other(#[from] KvError),
@@ -81,10 +85,10 @@ pub(crate) enum ReadItemError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum WriteFrameError {
     /// The stage or the version that the frame belongs to has ended.
-    #[error("what the frame belongs to has ended")]
+    #[error("the stage or version that the frame belongs to has ended")]
     Closed,
-    /// Other bytes lie here under the frame's name.
-    #[error("{0}: other bytes lie under this name")]
+    /// Different data is already stored under the frame's ID.
+    #[error("{0}: different data is already stored under this ID")]
     OtherBytes(String),
     #[error(transparent)]
     Failed(#[from] KvError),
@@ -96,10 +100,10 @@ enum Source {
     Device,
 }
 
-/// Whether an item lies here, intact.
+/// Whether an item is stored intact on this node.
 enum Presence {
     Intact,
-    /// Absent or damaged; with its place, if it has one.
+    /// Absent or damaged. Carries the item's location, if it has one.
     Lacking(Option<Place>),
 }
 
@@ -115,7 +119,7 @@ impl Store {
         }
     }
 
-    /// How many bodies of large objects arrive now.
+    /// Number of large object bodies being received.
     pub(crate) fn arriving(&self) -> usize {
         self.arriving.load(Ordering::Relaxed)
     }
@@ -127,18 +131,18 @@ impl Store {
 
     // ---- recording and forgetting ----
 
-    /// Records the place of an entry's payload; the entry is durable.
+    /// Records the location of a durable entry's payload.
     pub(crate) fn record_payload(&self, payload: PayloadId) -> Result<(), EngineError> {
         match self.log.place_of(payload) {
             Some(place) => self.places.insert(&Item::Payload(payload), place).map(drop),
             None => Err(EngineError::GivenUp(format!(
-                "{} has no place although it is durable",
+                "{} is durable but has no location",
                 Item::Payload(payload)
             ))),
         }
     }
 
-    /// Forgets the places of bytes that no row names any more.
+    /// Removes the locations of data that is no longer referenced.
     pub(crate) fn forget<'a>(
         &self,
         dropped: impl Iterator<Item = &'a Dropped>,
@@ -161,14 +165,15 @@ impl Store {
         Ok(())
     }
 
-    /// Keeps what recovery found in the log, until `take_recovered`.
+    /// Keeps the items that recovery found in the log until `take_recovered`.
     pub(crate) fn note_recovered(&self, mut found: UncheckedItems) {
         let mut recovered = self.recovered.lock();
         recovered.stages.append(&mut found.stages);
         recovered.payloads.append(&mut found.payloads);
     }
 
-    /// Takes what recovery found of a group, as far as a state that has applied up to `applied` can know it.
+    /// Takes a group's recovered items from entries up to `applied`, the only ones that its state
+    /// can know about.
     pub(crate) fn take_recovered(&self, group: GroupId, applied: u64) -> UncheckedItems {
         let mut recovered = self.recovered.lock();
         let stages = recovered.stages.extract_if(.., |(_, stage)| {
@@ -184,8 +189,9 @@ impl Store {
 
     // ---- writing ----
 
-    /// Writes a frame unless it lies here already; durable and recorded when this returns. `watch`: on its stage,
-    /// from before the state was asked whether the frame may be written.
+    /// Writes a frame unless it is already stored. It is durable and indexed when this returns.
+    /// `watch` must be on the frame's stage, and must have begun before the state was checked for
+    /// whether the frame may be written.
     pub(crate) async fn write_frame(
         &self,
         frame: Frame,
@@ -202,21 +208,22 @@ impl Store {
         let bytes = frame.bytes.clone();
         let written = self.log.append_frames(vec![frame]).await;
         let written = written.map_err(log_failed)?;
-        // Until the place is recorded the table must not call itself complete up to here.
+        // Until the location is recorded, the index must not claim to be complete up to this
+        // position.
         let _hold = written.hold;
         let Some(place) = written.places.first().copied() else {
-            return Err(KvError::Unknown(format!("{item} was written nowhere")).into());
+            return Err(KvError::Unknown(format!("writing {item} returned no location")).into());
         };
         loop {
             let recorded = watch.unless_dropped(|| self.places.insert_if(&item, before, place));
             match recorded.transpose().map_err(unreadable)? {
                 Some(true) => return Ok(()),
-                // No row names it any more.
+                // The frame is no longer referenced.
                 None => {
                     self.places.void(place);
                     return Err(WriteFrameError::Closed);
                 }
-                // The same frame came twice at the same time, or compaction moved the one that was here.
+                // The same frame arrived twice concurrently, or compaction moved the existing copy.
                 Some(false) => match self.presence(&item, &bytes).await {
                     Ok(Presence::Lacking(now)) => before = now,
                     here => {
@@ -228,8 +235,9 @@ impl Store {
         }
     }
 
-    /// Writes an item again that is damaged at `before`. Durable and recorded when this returns, unless it was dropped
-    /// or moved meanwhile. For a frame, the caller holds a permit of the blob stream.
+    /// Rewrites an item that is damaged at `before`. It is durable and indexed when this returns,
+    /// unless it was dropped or moved in the meantime. For a frame, the caller holds a permit for
+    /// the blob stream.
     pub(crate) async fn rewrite(
         &self,
         item: Item,
@@ -244,8 +252,9 @@ impl Store {
         Ok(())
     }
 
-    /// Writes a payload that has no place here. Durable and recorded when this returns. `watch`: on the payload, from
-    /// before a row was seen that names it.
+    /// Writes a payload that has no location on this node. It is durable and indexed when this
+    /// returns. `watch` must be on the payload, and must have begun before a row that references it
+    /// was read.
     pub(crate) async fn write_payload(
         &self,
         payload: PayloadId,
@@ -265,7 +274,8 @@ impl Store {
         }
     }
 
-    /// Until the place is recorded, the table must not call itself complete up to there: hence the hold.
+    /// The returned hold keeps the index from claiming to be complete up to this position until the
+    /// location is recorded.
     async fn write_item(
         &self,
         item: Item,
@@ -285,11 +295,11 @@ impl Store {
         let written = written.map_err(log_failed)?;
         match written.places.first() {
             Some(place) => Ok((*place, written.hold)),
-            None => Err(KvError::Unknown(format!("{item} was written nowhere")).into()),
+            None => Err(KvError::Unknown(format!("writing {item} returned no location")).into()),
         }
     }
 
-    /// Whether these very bytes lie here under this name.
+    /// Whether exactly these bytes are stored for this item.
     async fn presence(&self, item: &Item, bytes: &Bytes) -> Result<Presence, WriteFrameError> {
         let place = self.places.get(item).map_err(unreadable)?;
         if place.is_none() {
@@ -310,7 +320,7 @@ impl Store {
         self.read_item_from(item, Source::Cache).await
     }
 
-    /// As `read_item`, but bypasses the page cache.
+    /// Like `read_item`, but bypasses the page cache.
     pub(crate) async fn scrub_item(&self, item: Item) -> Result<Bytes, ReadItemError> {
         self.read_item_from(item, Source::Device).await
     }
@@ -328,7 +338,8 @@ impl Store {
             };
             match read {
                 Ok(bytes) => return Ok(bytes),
-                // Compaction moved it after its place was looked up: the table has the new place. Once.
+                // Compaction moved the item after the lookup, so the index has its new location.
+                // Retry once.
                 Err(ReadError::Gone) if moved_from.replace(place).is_none() => {}
                 Err(ReadError::Gone) => {
                     let what = format!("{item} at {place}: its segment is missing");
@@ -339,7 +350,7 @@ impl Store {
                 }
                 Err(ReadError::Damaged(_) | ReadError::Io(_))
                     if std::mem::take(&mut may_misread) => {}
-                // Bytes that the device does not return are as good as damaged.
+                // Data that the device cannot read is treated as damaged.
                 Err(ReadError::Damaged(what) | ReadError::Io(what)) => {
                     return Err(self.damaged(item, what.to_string()));
                 }
@@ -368,7 +379,7 @@ impl Store {
         let bytes = self.read_item(item).await?;
         let end = offset as usize + len as usize;
         if bytes.len() < end {
-            return Err(self.damaged(item, format!("{item} is shorter than its object")));
+            return Err(self.damaged(item, format!("{item} is shorter than the object it contains")));
         }
         let content = bytes.slice(offset as usize..end);
         if crc64(&content) != checksum {
@@ -395,7 +406,7 @@ impl Store {
         Ok(bytes)
     }
 
-    /// Whether a frame of a run is stored here; with `read` also whether it verifies.
+    /// Whether a frame of a run is stored on this node and, if `read` is set, passes verification.
     pub(crate) async fn has_frame(
         &self,
         run: &ChunkRun,
@@ -423,13 +434,13 @@ impl Store {
         Ok(missing)
     }
 
-    /// Everything that rows name was read and found intact.
+    /// Records that all referenced data was read and found intact.
     pub(crate) fn note_all_intact(&self) {
         self.damage
             .note_all_intact(|item| self.places.get(item).is_ok_and(|place| place.is_none()));
     }
 
-    // ---- checkpoints of the places ----
+    // ---- checkpoints of the location index ----
 
     pub(crate) fn overlay_bytes(&self) -> usize {
         self.places.overlay_bytes()
@@ -440,9 +451,9 @@ impl Store {
         self.log.metrics(Stream::Meta).bytes
     }
 
-    /// Makes the places durable, with every change made before this call.
+    /// Makes the location index durable, including every change made before this call.
     pub(crate) async fn checkpoint_places(&self) -> Result<(), EngineError> {
-        // First how far the streams are recorded, then the table: never the other way round.
+        // Determine how far the streams are indexed before freezing the index, never after.
         let applied: Vec<(GroupId, Option<u64>)> = {
             let groups = self.groups.read();
             groups
@@ -451,8 +462,9 @@ impl Store {
                 .map(|group| (group.group(), group.applied()))
                 .collect()
         };
-        // With a relaxed fsync policy the table would become durable before the records that it names; and a segment is
-        // deleted because this table says that its bytes lie elsewhere.
+        // With a relaxed fsync policy, the index could become durable before the records it points
+        // to. That is unsafe, because a segment is deleted once the index says that its data is
+        // stored elsewhere.
         let synced = self.log.sync().await;
         synced.map_err(|error| EngineError::GivenUp(error.to_string()))?;
         let complete = self.log.complete_up_to(&applied);
@@ -460,18 +472,20 @@ impl Store {
         self.places.checkpoint(complete).await
     }
 
-    /// As `room_for_checkpoint`, for one whose run and manifest have at most `bytes`.
+    /// Like `room_for_checkpoint`, for a checkpoint whose SSTable and manifest total at most
+    /// `bytes`.
     pub(crate) fn space_for_checkpoint(
         &self,
         bytes: u64,
     ) -> Result<Option<OverlayLoan>, EngineError> {
-        // Each file has a twin, and the small ones take whole blocks.
+        // Each file has a mirror copy, and small files occupy whole blocks.
         let on_disk = bytes.saturating_add(64 << 10).saturating_mul(2);
         let loan = self.log.space_for_checkpoint(on_disk);
         loan.map_err(|error| EngineError::GivenUp(error.to_string()))
     }
 
-    /// Room for a checkpoint, out of the ballast when the disk has none; to be kept until it is written.
+    /// Obtains space for a checkpoint, from the reserved space if the disk is full. Hold the loan
+    /// until the checkpoint is written.
     pub(crate) fn room_for_checkpoint(&self) -> Result<Option<OverlayLoan>, EngineError> {
         let room = self.log.room_for_checkpoint();
         room.map_err(|error| EngineError::GivenUp(error.to_string()))

@@ -1,14 +1,15 @@
-//! What `repair::copies` has to do for one group: bytes that this node may lack, and bytes that are damaged here.
+//! One group's work queue for `repair::copies`: data that may be missing on this node, and data
+//! that is damaged.
 //!
-//! Every applied claim adds its run, after a start also the claims since the last checkpoint. A search through the rows
-//! adds what it could not fetch. Readers and the scrubber add what they find damaged. A node without peers has nobody
-//! to ask and keeps no queue.
+//! Every applied claim adds its run; after a restart, so do the claims since the last checkpoint. A
+//! search of the rows adds any data that it could not fetch. Readers and the scrubber add the
+//! damage they find. A node without peers has no source to repair from and keeps no queue.
 //!
 //! Always true:
-//! * the queue is bounded, and nothing is lost when it is full. All rows are then searched instead, and the next reader
-//!   or the scrubber finds damage again;
-//! * whatever is queued as missing was named by a row after its watch began. So whether it is still needed is known
-//!   without reading rows.
+//! * the queue is bounded, and nothing is lost when it is full: all rows are searched instead, and
+//!   the next reader or the scrubber finds the damage again;
+//! * data queued as missing was referenced by a row after its watch began, so the watch alone tells
+//!   whether it is still needed.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -27,10 +28,10 @@ use crate::state::apply::Dropped;
 use crate::state::read::{self, Reference};
 use crate::types::content::ChunkRun;
 
-/// Missing things in the queue, and as many doubtful runs, and as many damaged items.
+/// Maximum length of each list: missing data, doubtful runs and damaged items.
 const MAX_QUEUED: usize = 4096;
 
-/// Bytes that rows name.
+/// Data that a row references.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Named {
     Run(ChunkRun),
@@ -38,7 +39,7 @@ pub(crate) enum Named {
 }
 
 impl Named {
-    /// What a row of a vshard names.
+    /// The data that a row of a shard references.
     pub(crate) fn by_row(
         vshard: VShard,
         key: &Bytes,
@@ -63,18 +64,18 @@ impl fmt::Display for Named {
     }
 }
 
-/// Bytes of which some may be missing here.
+/// Data that may be wholly or partly missing on this node.
 #[derive(Debug)]
 pub(crate) struct Missing {
     pub what: Named,
-    /// Began before a row was read that names the bytes.
+    /// Began before a row that references the data was read.
     pub watch: StageWatch,
-    /// The search that found them missing and waits for them.
+    /// The search that found the data missing and is waiting for it.
     pub owed_to: Option<Arc<Search>>,
 }
 
 impl Missing {
-    /// They are here now, or no row names them any more.
+    /// Call when the data has arrived or is no longer referenced.
     pub(crate) fn settle(self) {
         if let Some(search) = self.owed_to {
             search.settle();
@@ -106,7 +107,7 @@ impl RepairQueue {
         self.inner.lock().enabled = true;
     }
 
-    /// Rows name these runs from now on, and this node may lack some of their frames.
+    /// Queues newly referenced runs, some of whose frames may be missing on this node.
     pub(crate) fn push_claimed(&self, claimed: Vec<ChunkRun>, watches: &Arc<StageWatches>) {
         crate::planted!("claims-not-looked-for" => return);
         if claimed.is_empty() || !self.inner.lock().enabled {
@@ -137,7 +138,7 @@ impl RepairQueue {
         self.added.notify_one();
     }
 
-    /// The bytes that lie here do not verify, or a row names a payload that is not here.
+    /// Queues an item that fails verification, or a referenced payload that is missing.
     pub(crate) fn push_damaged_item(&self, item: Item) {
         let mut inner = self.inner.lock();
         if !inner.enabled {
@@ -149,7 +150,8 @@ impl RepairQueue {
             false => inner.everything = true,
         }
         drop(inner);
-        // Two members on which the same item is damaged ask each other for it, and would wake each other for ever.
+        // Two replicas with the same damaged item request it from each other, and would otherwise
+        // wake each other forever.
         if !is_known {
             self.added.notify_one();
         }
@@ -161,7 +163,8 @@ impl RepairQueue {
         inner.taken.clone()
     }
 
-    /// No member could give the item: it is tried again later, unless it was dropped meanwhile. Does not end `changed`.
+    /// Requeues an item that no replica could supply, unless it was dropped in the meantime. Does
+    /// not wake `changed`.
     pub(crate) fn return_damaged_item(&self, item: Item) {
         let mut inner = self.inner.lock();
         if inner.taken.remove(&item) {
@@ -169,7 +172,7 @@ impl RepairQueue {
         }
     }
 
-    /// No row names these any more: they need no repair.
+    /// Removes items that are no longer referenced and so need no repair.
     pub(crate) fn forget<'a>(&self, dropped: impl Iterator<Item = &'a Dropped>) {
         let mut inner = self.inner.lock();
         if inner.damaged.is_empty() && inner.taken.is_empty() {
@@ -187,7 +190,7 @@ impl RepairQueue {
         }
     }
 
-    /// It could not be fetched: it is tried again later. Does not end `changed`.
+    /// Requeues data that could not be fetched. Does not wake `changed`.
     pub(crate) fn return_missing(&self, missing: Missing) {
         let mut inner = self.inner.lock();
         match inner.missing.len() < MAX_QUEUED {
@@ -200,19 +203,21 @@ impl RepairQueue {
         }
     }
 
-    /// Whether the queue has this stage or payload as missing: looking for it again finds nothing new.
+    /// Whether this stage is already queued as missing, in which case checking it again would find
+    /// nothing new.
     pub(crate) fn knows_missing_stage(&self, stage: StageId) -> bool {
         let is_it = |one: &Missing| matches!(&one.what, Named::Run(run) if run.stage == stage);
         self.inner.lock().missing.iter().any(is_it)
     }
 
-    /// As `knows_missing_stage`.
+    /// Like `knows_missing_stage`, for a payload.
     pub(crate) fn knows_missing_payload(&self, payload: PayloadId) -> bool {
         let is_it = |one: &Missing| one.what == Named::Payload(payload);
         self.inner.lock().missing.iter().any(is_it)
     }
 
-    /// A snapshot replaced the rows, or bytes were lost: whatever rows name may be missing.
+    /// Requests a full search: a snapshot replaced the rows or data was lost, so any referenced
+    /// data may be missing.
     pub(crate) fn push_everything(&self) {
         let was_known = std::mem::replace(&mut self.inner.lock().everything, true);
         if !was_known {
@@ -228,12 +233,12 @@ impl RepairQueue {
         std::mem::take(&mut self.inner.lock().doubtful)
     }
 
-    /// As `take_everything`, without resetting it.
+    /// Like `take_everything`, but does not reset the flag.
     pub(crate) fn is_search_due(&self) -> bool {
         self.inner.lock().everything
     }
 
-    /// Whether all rows have to be searched, since the last call.
+    /// Whether a search of all rows was requested since the last call.
     pub(crate) fn take_everything(&self) -> bool {
         std::mem::take(&mut self.inner.lock().everything)
     }
@@ -251,9 +256,9 @@ mod tests {
     use super::*;
     use crate::ids::{GroupId, VShard};
 
-    /// No member has the bytes of an object that was overwritten: asking for them would never end.
+    /// No replica has the data of an overwritten object, so the repair would be retried forever.
     #[test]
-    fn what_no_row_names_any_more_is_not_repaired() {
+    fn unreferenced_items_are_not_repaired() {
         let payload = |index| PayloadId {
             group: GroupId(1),
             index,
@@ -264,7 +269,7 @@ mod tests {
         (1..=3).for_each(|index| queue.push_damaged_item(Item::Payload(payload(index))));
         queue.forget([Dropped::Payload(payload(1))].iter());
         assert_eq!(queue.take_damaged_items().len(), 2);
-        // While it is asked for.
+        // Dropped while its repair is in progress.
         queue.forget([Dropped::Payload(payload(2))].iter());
         queue.return_damaged_item(Item::Payload(payload(2)));
         queue.return_damaged_item(Item::Payload(payload(3)));
@@ -272,10 +277,10 @@ mod tests {
         assert_eq!(left, [Item::Payload(payload(3))]);
     }
 
-    /// Two members on which the same item is damaged ask each other, and each request makes the other find its damage
-    /// again.
+    /// Two replicas with the same damaged item request it from each other, and each request makes
+    /// the other detect its damage again.
     #[test]
-    fn a_damaged_item_that_is_known_wakes_nobody_again() {
+    fn known_damaged_item_does_not_wake_the_repair_task_again() {
         let item = Item::Payload(PayloadId {
             group: GroupId(1),
             index: 1,
@@ -295,7 +300,7 @@ mod tests {
 
     /// A node that was down while thousands of objects were written does not queue them all, and forgets none.
     #[test]
-    fn when_the_queue_is_full_everything_is_checked() {
+    fn full_queue_triggers_a_search_of_all_rows() {
         let run = |index| ChunkRun {
             vshard: VShard(1),
             stage: StageId {
@@ -309,7 +314,7 @@ mod tests {
         };
         let (queue, watches) = (RepairQueue::default(), Arc::default());
         queue.push_claimed(vec![run(1)], &watches);
-        assert!(queue.take_missing().is_empty(), "alone");
+        assert!(queue.take_missing().is_empty(), "a node without peers queues nothing");
         queue.enable();
         queue.push_claimed((0..MAX_QUEUED as u64).map(run).collect(), &watches);
         assert!(!queue.take_everything());

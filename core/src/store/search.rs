@@ -1,31 +1,33 @@
-//! What is known of a copy's completeness: whether all bytes that its rows name lie on this node.
+//! Tracks whether a replica is complete, that is, whether all data that its rows reference is
+//! stored on this node.
 //!
-//! A search goes through all rows once (`repair::search`). What it finds missing it is owed until that was fetched or
-//! dropped. So a copy is complete as soon as the last missing bytes are here, without another search.
+//! A search scans all rows once (`repair::search`). Missing data stays outstanding ("owed") until
+//! it is fetched or dropped, so a replica is complete as soon as the last of it arrives, without
+//! another search.
 //!
-//! Always true: a search that has ended and is owed nothing answers for the entry at which it began. It also answers
-//! for all later entries, except for what the list of missing copies names: the list has an item for every chunk that
-//! this node has not acknowledged.
+//! Always true: a finished search with nothing outstanding proves completeness as of the entry at
+//! which it began. It also covers all later entries, except for the list of missing copies, which
+//! has an item for every chunk that this node has not acknowledged.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
-/// The searches through one copy.
+/// The searches of one replica.
 #[derive(Debug, Default)]
 pub(crate) struct Searches(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
-    /// From a search before the newest one.
+    /// The result of an earlier search than `newest`.
     complete_at: Option<u64>,
     newest: Option<Arc<Search>>,
     /// The copy was complete when the node last shut down.
     was_complete: bool,
 }
 
-/// One search, under way or over.
+/// One search, running or finished.
 #[derive(Debug)]
 pub(crate) struct Search {
     /// The last entry that was applied when it began.
@@ -35,17 +37,17 @@ pub(crate) struct Search {
     rows: AtomicU64,
     has_ended: AtomicBool,
     owed: AtomicUsize,
-    /// The last thing that was missing and not fetched at once.
+    /// The most recent data that was missing and could not be fetched immediately.
     lacks: Mutex<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Completeness {
-    /// Everything that rows named at this entry is here.
+    /// All data referenced as of this entry is stored on this node.
     Complete(u64),
-    /// Says what is missing, or how far the search is.
+    /// Describes the missing data, or the progress of the search.
     NotYet(String),
-    /// No search has begun since the entry that was asked for.
+    /// No search has begun since the requested entry.
     Unknown,
 }
 
@@ -68,7 +70,8 @@ impl Searches {
         search
     }
 
-    /// The copy was complete at the last shutdown, so it needs no search. A leader that asks still gets a new one.
+    /// The replica was complete at the last shutdown, so it needs no search. A request from the
+    /// leader still starts a new one.
     pub(crate) fn assume_complete(&self) {
         self.0.lock().was_complete = true;
     }
@@ -80,12 +83,12 @@ impl Searches {
         newest.map_or(known.was_complete, |search| search.is_complete())
     }
 
-    /// Other rows took the place of those that were looked through.
+    /// Discards all results, because the rows that were searched have been replaced.
     pub(crate) fn forget(&self) {
         *self.0.lock() = Known::default();
     }
 
-    /// Whether everything is here that rows named at `entry` or a later entry.
+    /// Whether this node has all data referenced as of `entry` or some later entry.
     pub(crate) fn is_complete_since(&self, entry: u64) -> Completeness {
         let known = self.0.lock();
         let newest = known.newest.as_ref();
@@ -112,18 +115,18 @@ impl Search {
         self.rows.fetch_add(rows as u64, Ordering::Relaxed);
     }
 
-    /// Another vshard was looked through.
+    /// Counts one more shard as scanned.
     pub(crate) fn count_vshard(&self) {
         self.done.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// This is missing and could not be fetched yet. `settle` ends that.
+    /// Records missing data that could not be fetched yet. It is outstanding until `settle`.
     pub(crate) fn owe(&self, what: String) {
         *self.lacks.lock() = what;
         self.owed.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Something that was owed is here now, or was dropped.
+    /// Records that outstanding data has arrived or was dropped.
     pub(crate) fn settle(&self) {
         self.owed.fetch_sub(1, Ordering::AcqRel);
     }
@@ -133,7 +136,7 @@ impl Search {
     }
 }
 
-/// For people: what a node lacks that is no full member yet.
+/// Describes, for operators, what a node still needs to become a full member.
 impl std::fmt::Display for Search {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let owed = self.owed.load(Ordering::Acquire);
@@ -149,7 +152,7 @@ impl std::fmt::Display for Search {
             let rows = self.rows.load(Ordering::Relaxed);
             write!(
                 f,
-                "{begun}{done} of {all} vshards were looked through, {rows} rows"
+                "{begun}{done} of {all} shards scanned, {rows} rows"
             )?;
         }
         Ok(())
@@ -160,9 +163,10 @@ impl std::fmt::Display for Search {
 mod tests {
     use super::*;
 
-    /// A node that joins looks through its copy once, however long that takes and however often it is asked.
+    /// A joining node scans its replica once, however long that takes and however often it is
+    /// polled.
     #[test]
-    fn a_copy_is_complete_when_the_last_missing_bytes_are_here() {
+    fn replica_is_complete_when_the_last_missing_data_arrives() {
         let searches = Searches::default();
         assert_eq!(searches.is_complete_since(5), Completeness::Unknown);
         let early = searches.begin(3, 0);
@@ -175,7 +179,7 @@ mod tests {
         search.owe("a frame".to_owned());
         search.owe("another frame".to_owned());
         let not_yet = Completeness::NotYet(
-            "another frame and 1 more; 1 of 2 vshards were looked through, 0 rows".to_owned(),
+            "another frame and 1 more; 1 of 2 shards scanned, 0 rows".to_owned(),
         );
         assert_eq!(searches.is_complete_since(5), not_yet);
         assert_eq!(searches.is_complete_since(3), Completeness::Complete(3));
@@ -187,7 +191,7 @@ mod tests {
         search.settle();
         assert_eq!(searches.is_complete_since(5), Completeness::Complete(7));
 
-        // What is known stays known while the copy is looked through again.
+        // The previous result stays valid during a new search.
         searches.begin(20, 2);
         assert_eq!(searches.is_complete_since(5), Completeness::Complete(7));
         searches.forget();

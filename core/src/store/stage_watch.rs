@@ -1,17 +1,20 @@
-//! Notices that a stage ended, or that a payload was dropped, while its bytes were being written to this node.
+//! Detects that a stage ended, or a payload was dropped, while its data was being written to this
+//! node.
 //!
-//! Bytes are let in after a look at the state. Until they are durable, entries are applied, and one of them may
-//! abandon the stage or release its run. Its places are then forgotten, once. A place recorded after that would never
-//! be forgotten, and its segment never be deleted.
+//! Data is accepted after a check of the state. Entries continue to be applied while it becomes
+//! durable, and one of them may abandon the stage or release its run. Its locations are then
+//! removed, once. A location recorded after that would never be removed, and its segment would
+//! never be deleted.
 //!
 //! ```text
-//!   watch ── state: is the stage open? ── write, fsync ── record the place, unless the stage was dropped meanwhile
-//!                              apply: rows change ── mark_dropped ── places are forgotten
+//!   watch ── state: is the stage open? ── write, fsync ── record the location, unless the stage was dropped
+//!                              apply: rows change ── mark_dropped ── locations are removed
 //! ```
 //! Always true:
-//! * a place is recorded before its stage or payload is marked as dropped, and then it is forgotten with the others, or not at all;
-//! * a snapshot ends the watches that began before it, and no others. What its rows name must be fetched, also if an earlier attempt
-//!   to fetch it is still watched.
+//! * a location is either recorded before its stage or payload is marked as dropped, and then
+//!   removed with the others, or never recorded;
+//! * a snapshot ends the watches that began before it, and no others. The data that its rows
+//!   reference must be fetched, even if an earlier attempt to fetch it is still watched.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +29,7 @@ use crate::state::apply::Dropped;
 #[derive(Debug, Default)]
 pub(crate) struct StageWatches {
     watched: Mutex<BTreeMap<Watched, Watch>>,
-    /// Snapshots that replaced all rows. Changes under the lock of `watched`.
+    /// Number of snapshots that have replaced all rows. Modified under the `watched` lock.
     installs: AtomicU64,
     is_closed: AtomicBool,
 }
@@ -44,13 +47,14 @@ struct Watch {
 }
 
 impl StageWatches {
-    /// A snapshot replaced all rows: what they do not name any more is not known.
+    /// Call when a snapshot replaces all rows, since it is unknown which data is no longer
+    /// referenced.
     pub(crate) fn mark_all_dropped(&self) {
         let _watched = self.watched.lock();
         self.installs.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// This node leaves the group: whatever arrives or is under way is dropped.
+    /// Call when this node leaves the group. All current and future writes are dropped.
     pub(crate) fn close(&self) {
         let _watched = self.watched.lock();
         self.is_closed.store(true, Ordering::Release);
@@ -61,12 +65,12 @@ impl StageWatches {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// Call it before the state is asked whether the stage's bytes may be written.
+    /// Call before checking the state for whether the stage's data may be written.
     pub(crate) fn watch(self: &Arc<Self>, stage: StageId) -> StageWatch {
         self.begin(Watched::Stage(stage))
     }
 
-    /// Call it before the state is asked whether a row names the payload.
+    /// Call before checking the state for whether a row references the payload.
     pub(crate) fn watch_payload(self: &Arc<Self>, payload: PayloadId) -> StageWatch {
         self.begin(Watched::Payload(payload))
     }
@@ -81,7 +85,7 @@ impl StageWatches {
         }
     }
 
-    /// No row names these any more. Call it before their places are forgotten.
+    /// Marks data as no longer referenced. Call before its locations are removed.
     pub(crate) fn mark_dropped(&self, dropped: &[Dropped]) {
         let mut watched = self.watched.lock();
         if watched.is_empty() {
@@ -105,7 +109,7 @@ impl StageWatches {
 pub(crate) struct StageWatch {
     watches: Arc<StageWatches>,
     what: Watched,
-    /// Before it began.
+    /// The snapshot count when the watch began.
     installs: u64,
 }
 
@@ -120,7 +124,7 @@ impl StageWatch {
         if dropped {
             return None;
         }
-        // Under the lock, so that what is marked as dropped after this has its places forgotten after this.
+        // Record under the lock, so that a later drop also removes this location.
         Some(record())
     }
 
@@ -149,7 +153,7 @@ mod tests {
 
     /// The bytes of a stage that was abandoned while they were written are not recorded; those of another stage are.
     #[test]
-    fn bytes_of_a_stage_that_ended_meanwhile_are_not_recorded() {
+    fn data_of_a_stage_that_ended_mid_write_is_not_recorded() {
         let incoming = Arc::new(StageWatches::default());
         let stage = |index| StageId {
             group: GroupId(1),
@@ -180,10 +184,10 @@ mod tests {
         assert!(incoming.watched.lock().is_empty());
     }
 
-    /// A search after the snapshot finds missing what was missing before it. If that counted as dropped, the copy would be called
-    /// complete without it.
+    /// A search after the snapshot finds the same missing data as before it. If that data counted
+    /// as dropped, the replica would be reported complete without it.
     #[test]
-    fn a_snapshot_ends_only_the_watches_before_it() {
+    fn snapshot_ends_only_the_watches_that_began_before_it() {
         let watches = Arc::new(StageWatches::default());
         let stage = StageId {
             group: GroupId(1),

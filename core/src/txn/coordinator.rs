@@ -1,15 +1,21 @@
-//! The coordinator of a transaction, as a state machine: it takes in what groups answer and says what to do next.
+//! The transaction coordinator, as a state machine: it consumes responses from groups and returns
+//! the next steps.
 //!
 //! Always true:
-//! * A client waits for two rounds of Raft, exactly: the pending record and all prepares go out together, then the decision.
-//! * The commit is proposed only after every participant voted yes, and only once. It may be delivered again under its
-//!   session's sequence. But a commit whose outcome is unknown is never proposed anew: others may have finished the
-//!   transaction and dropped its record, and "no record" would then look like an abort.
-//! * No transaction waits while it holds intents. Where two meet, the older one has the younger one aborted and goes on;
-//!   the younger one aborts itself and retries with its age kept. So the oldest one always finishes.
-//! * "Committed" is answered only after the commit is in the record, "refused" only after the abort is.
+//! * A client waits for exactly two Raft rounds: the pending record and all prepares in parallel,
+//!   then the decision.
+//! * The commit is proposed only after every participant has voted yes, and only once. It may be
+//!   redelivered under the same session sequence. A commit whose outcome is unknown is never
+//!   proposed again: others may have finished the transaction and dropped its record, and "no
+//!   record" would then look like an abort.
+//! * No transaction waits while it holds intents. In a conflict, the older transaction aborts the
+//!   younger one and continues; the younger one aborts itself and retries with its original age.
+//!   The oldest therefore always finishes.
+//! * "Committed" is reported only after the commit is in the record, and a rejection only after the
+//!   abort is.
 //!
-//! Elsewhere: proposing and waiting (`driver`), what others do with its intents (`recovery`, `resolver`).
+//! Elsewhere: proposing and waiting (`driver`), how others handle its intents (`recovery`,
+//! `resolver`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,10 +24,11 @@ use crate::ids::{BucketId, GroupId};
 use crate::state::intent::{TxnRef, TxnState};
 use crate::types::Refusal;
 
-/// How often an older transaction removes younger ones from its way in one group before it aborts itself and retries.
+/// How many younger transactions an older one resolves in one group before it aborts itself and
+/// retries.
 const MAX_RESOLVED_PER_GROUP: u32 = 8;
 
-/// Something to do, at the same time as all other steps under way.
+/// An action that runs concurrently with all other steps in progress.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Step {
     /// Write the pending record in the coordinator's group, and prepare that group's own part if it has one.
@@ -33,14 +40,14 @@ pub enum Step {
     Commit,
     /// Write the abort to the record.
     Abort,
-    /// Send the decision (committed?) to a participant, until it has it.
+    /// Send the decision (true for commit) to a participant until it is acknowledged.
     Finish(GroupId, bool),
-    /// All participants have the decision: drop the record. While the transaction's sequence is open the group refuses; the
-    /// sweeper tries again then.
+    /// Drop the record, once all participants have the decision. The group rejects this while the
+    /// transaction's sequence is open; the sweeper then retries it.
     Drop,
 }
 
-/// The transaction that holds what this one needs. Sorts by age.
+/// The transaction that blocks this one. Ordered by age.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BlockingTxn(pub TxnRef);
 
@@ -56,37 +63,39 @@ impl Ord for BlockingTxn {
     }
 }
 
-/// What came of a step.
+/// The result of a step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// A group answered `Begin` (the coordinator's group) or `Prepare`.
+    /// A group responded to `Begin` (the coordinator's group) or `Prepare`.
     Voted(GroupId, Vote),
-    /// The blocking transaction is out of the way in this group; false: that could not be done.
+    /// Whether the blocking transaction was resolved in this group.
     Resolved(GroupId, bool),
-    /// What the record says after `Commit` or `Abort`; `None`: unknown.
+    /// The state of the record after `Commit` or `Abort`, or `None` if unknown.
     Decided(Option<TxnState>),
     /// A participant has the decision.
     Finished(GroupId),
 }
 
-/// How a transaction ended, for whoever asked for it.
+/// How a transaction ended, as reported to its caller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
     Committed,
-    /// Aborted: this group refused.
+    /// Aborted, because this group rejected it.
     Refused(GroupId, Refusal),
-    /// Aborted, and nothing is held any more. Wait for these transactions, push these facts, then retry with the age kept.
+    /// Aborted, with no intents left. Wait for these transactions, push these bucket states, then
+    /// retry with the original age.
     Retry {
-        /// Older transactions, and the groups where they were met.
+        /// Older transactions, and the groups where they blocked this one.
         blocked_by: Vec<(GroupId, TxnRef)>,
-        /// Groups that lack facts of a bucket.
+        /// Groups whose state for a bucket is missing or outdated.
         facts_behind: Vec<(GroupId, BucketId)>,
     },
     /// Aborted, because a disk is too full.
     NoRoom(String),
-    /// Aborted, because this group did not answer.
+    /// Aborted, because this group did not respond.
     Unreachable(GroupId),
-    /// It may be committed or not. Whoever meets its intents finds out; it is never run again.
+    /// It may or may not be committed. Any request that encounters its intents finds out; it is
+    /// never run again.
     Unknown,
 }
 
@@ -100,22 +109,22 @@ impl Outcome {
     }
 }
 
-/// What follows from an event.
+/// The coordinator's reaction to an event.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Reaction {
     pub steps: Vec<Step>,
-    /// Comes once. Later steps only clean up.
+    /// Set exactly once. Later steps only clean up.
     pub outcome: Option<Outcome>,
 }
 
-/// A transaction while it runs.
+/// A running transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Coordinator {
     txn: TxnRef,
     phase: Phase,
-    /// Groups that voted yes: the participants, and the coordinator's group to `Begin`.
+    /// Groups that voted yes: the participants, and the coordinator's group in response to `Begin`.
     yes: BTreeSet<GroupId>,
-    /// How often a younger transaction was removed from the way, by group.
+    /// Number of younger transactions resolved, per group.
     resolved: BTreeMap<GroupId, u32>,
     finished: BTreeSet<GroupId>,
 }
@@ -123,18 +132,19 @@ pub struct Coordinator {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Phase {
     Voting,
-    /// Everybody voted yes.
+    /// All groups voted yes.
     Committing,
-    /// Somebody did not. This will be the answer.
+    /// A group did not vote yes. Holds the outcome to report.
     Aborting(Outcome),
-    /// Decided (committed?) and answered; the decision goes to the participants.
+    /// Decided (true for commit) and reported. The decision is being sent to the participants.
     Finishing(bool),
     /// Every participant has the decision, or the outcome is unknown.
     Over,
 }
 
 impl Coordinator {
-    /// The coordinator's group is asked even if it takes no part: it keeps the record.
+    /// The coordinator's group is included even if it is not a participant, because it stores the
+    /// record.
     pub fn begin(txn: TxnRef) -> (Coordinator, Vec<Step>) {
         let others = txn
             .participants
@@ -157,7 +167,7 @@ impl Coordinator {
         &self.txn
     }
 
-    /// Takes in an event. One that comes late changes nothing that was decided.
+    /// Handles an event. A late event never changes a decision.
     pub fn on(&mut self, event: Event) -> Reaction {
         match event {
             Event::Voted(group, vote) => self.on_vote(group, vote),
@@ -169,7 +179,8 @@ impl Coordinator {
 
     fn on_vote(&mut self, group: GroupId, vote: Vote) -> Reaction {
         if self.phase != Phase::Voting {
-            // These intents came after the abort. Without a `Finish` they would lie there until somebody meets them.
+            // These intents were written after the abort. Without a `Finish` they would remain
+            // until another request encounters them.
             let late = vote == Vote::Yes
                 && self.phase == Phase::Finishing(false)
                 && self.needs_finish(group);
@@ -181,7 +192,8 @@ impl Coordinator {
         }
         match vote {
             Vote::Yes => self.on_yes(group),
-            // Somebody met an intent before the record was there, and had the abort recorded.
+            // Another request encountered an intent before the record existed, and recorded an
+            // abort.
             Vote::No(Refusal::Aborted) => self.abort(Outcome::retry()),
             Vote::No(refusal) => self.abort(Outcome::Refused(group, refusal)),
             Vote::Blocked(other) => {
@@ -248,7 +260,7 @@ impl Coordinator {
         let committed = state == Some(TxnState::Committed);
         let outcome = match (&self.phase, state) {
             (Phase::Committing, Some(TxnState::Committed)) => Outcome::Committed,
-            // Somebody met an intent and did not wait.
+            // Another request encountered an intent and aborted the transaction instead of waiting.
             (Phase::Committing, Some(TxnState::Aborted)) => Outcome::retry(),
             (Phase::Aborting(answer), Some(TxnState::Aborted)) => answer.clone(),
             (Phase::Committing | Phase::Aborting(_), _) => {
@@ -322,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn two_rounds_and_then_the_answer() {
+    fn outcome_is_reported_after_two_rounds() {
         let (mut c, first) = Coordinator::begin(txn(1));
         assert_eq!(first, [Step::Begin, Step::Prepare(B)]);
         assert_eq!(c.on(Event::Voted(B, Vote::Yes)), Reaction::default());
@@ -336,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn one_no_aborts_and_late_votes_change_nothing() {
+    fn single_no_vote_aborts_and_late_votes_change_nothing() {
         let (mut c, _) = Coordinator::begin(txn(1));
         assert_eq!(
             c.on(Event::Voted(B, Vote::No(Refusal::CheckFailed(3))))
@@ -354,7 +366,7 @@ mod tests {
             c.on(Event::Decided(Some(TxnState::Aborted))),
             Reaction::default()
         );
-        // A copy of the prepare was applied after the abort: its intents are taken away, too.
+        // A duplicate prepare was applied after the abort. Its intents are removed too.
         assert_eq!(
             c.on(Event::Voted(B, Vote::Yes)).steps,
             [Step::Finish(B, false)]
@@ -362,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn the_older_one_has_the_younger_one_aborted_and_the_younger_one_retries() {
+    fn older_transaction_aborts_the_younger_which_retries() {
         let (mut older, _) = Coordinator::begin(txn(1));
         let reaction = older.on(Event::Voted(B, Vote::Blocked(txn(2))));
         assert_eq!(
@@ -386,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_commit_is_never_proposed_again() {
+    fn commit_with_unknown_outcome_is_never_proposed_again() {
         let (mut c, _) = Coordinator::begin(txn(1));
         c.on(Event::Voted(A, Vote::Yes));
         c.on(Event::Voted(B, Vote::Yes));

@@ -1,11 +1,12 @@
-//! Runs a transaction over several groups: carries out what its `Coordinator` says, and tells it what came of that.
+//! Runs a transaction across several groups: executes the steps of its `Coordinator` and feeds the
+//! results back.
 //!
 //! Always true:
-//! * A transaction runs in a task of its own, so a client that goes away leaves no half of it behind.
-//! * After the answer that task goes on: participants get the decision, then the record is dropped. What it cannot finish
-//!   the sweeper of the coordinator's group does.
+//! * A transaction runs in its own task, so a client that disconnects cannot leave it half done.
+//! * The task continues after the response: it sends the decision to the participants, then drops
+//!   the record. The sweeper of the coordinator's group completes any work that it cannot.
 //!
-//! Elsewhere: what others do who meet its intents (`resolver`).
+//! Elsewhere: how other requests handle its intents (`resolver`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +44,8 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    /// Whether it needs room on the disk. One that only deletes and checks is taken on a full one.
+    /// Whether the part needs disk space. A part that only deletes and checks is accepted on a full
+    /// disk.
     pub(crate) fn kind(&self) -> WriteKind {
         let puts = |write: &wire::Write| matches!(write.kind, Some(wire::write::Kind::Put(_)));
         match self.part.writes.iter().any(puts) {
@@ -53,7 +55,8 @@ impl Part {
     }
 }
 
-/// What each group has to do. Planned anew for every attempt, because facts and epochs may have changed.
+/// Each group's part. Planned again for every attempt, because bucket state and epochs may have
+/// changed.
 pub(crate) type Parts = BTreeMap<GroupId, Part>;
 
 /// The versions that each group's writes made.
@@ -62,7 +65,7 @@ pub(crate) type AllWritten = BTreeMap<GroupId, Vec<Option<Written>>>;
 /// Why a transaction was not committed.
 #[derive(Clone, Debug)]
 pub(crate) enum RunError {
-    /// This group refused. The number in a `CheckFailed` counts within the group's part.
+    /// This group rejected it. The number in a `CheckFailed` is an index into the group's part.
     Refused(GroupId, Refusal),
     Kv(KvError),
 }
@@ -92,10 +95,10 @@ where
             Outcome::Refused(group, refusal) => return Err(RunError::Refused(group, refusal)),
             Outcome::NoRoom(why) => return Err(KvError::NoRoom(why).into()),
             Outcome::Unreachable(group) => {
-                return Err(KvError::Unavailable(format!("{group} did not answer")).into());
+                return Err(KvError::Unavailable(format!("{group} did not respond")).into());
             }
             Outcome::Unknown => {
-                let unknown = "whether the transaction was committed is not known".to_owned();
+                let unknown = "the transaction may or may not have been committed".to_owned();
                 return Err(KvError::Unknown(unknown).into());
             }
             Outcome::Retry {
@@ -113,18 +116,18 @@ where
                     pushed.map_err(resolver::not_ours)?;
                 }
                 if attempt > 0 {
-                    // Two transactions that keep blocking each other must not retry in step.
+                    // Two transactions that keep blocking each other must not retry in lockstep.
                     clock::sleep(Duration::from_millis(random::below(10 << attempt.min(6)))).await;
                     router.reload_map().await?;
                 }
             }
         }
     }
-    let busy = "other transactions are always in the way".to_owned();
+    let busy = "the transaction was repeatedly blocked by other transactions".to_owned();
     Err(KvError::Unavailable(busy).into())
 }
 
-/// One attempt while it runs.
+/// One running attempt.
 struct Run {
     router: Arc<Router>,
     txn: TxnRef,
@@ -167,11 +170,11 @@ async fn attempt_once(
     });
     answered
         .await
-        .map_err(|_| KvError::Unknown("the transaction was cut short".to_owned()))
+        .map_err(|_| KvError::Unknown("the transaction was interrupted".to_owned()))
 }
 
 impl Run {
-    /// Answers as soon as the coordinator has an outcome, and goes on until no step is left.
+    /// Responds as soon as the coordinator has an outcome, and continues until no steps are left.
     async fn to_the_end(
         self: &Arc<Self>,
         answer: tokio::sync::oneshot::Sender<(Outcome, AllWritten)>,
@@ -183,7 +186,7 @@ impl Run {
             let Some(event) = event else { continue };
             let reaction = coordinator.on(event);
             if let Some(outcome) = reaction.outcome {
-                // Closes the sequence: nobody will deliver `pending` again.
+                // Close the sequence: `pending` will not be delivered again.
                 self.ticket.lock().take();
                 let written = std::mem::take(&mut *self.written.lock());
                 if let Some(answer) = answer.take() {
@@ -216,7 +219,7 @@ impl Run {
                 Step::Finish(group, committed) => run.finish(group, committed).await,
                 Step::Drop => {
                     if let Err(error) = resolver::drop_record(&run.router, &run.txn).await {
-                        tracing::debug!(txn = %run.txn.id, %error, "a record is left to the sweeper");
+                        tracing::debug!(txn = %run.txn.id, %error, "could not drop the transaction record; leaving it to the sweeper");
                     }
                     None
                 }
@@ -224,7 +227,8 @@ impl Run {
         })
     }
 
-    /// If the group lacked room under a limit, finds some for the next attempt. If there is none, that is final.
+    /// If the group's quota share was too small, obtains more for the next attempt. If the quota is
+    /// exhausted, the rejection is final.
     async fn with_room(
         &self,
         group: GroupId,
@@ -252,7 +256,7 @@ impl Run {
             Err(KvError::Refused(refusal)) => Vote::No(refusal),
             Err(KvError::NoRoom(why)) => Vote::NoRoom(why),
             Err(error) => {
-                tracing::debug!(txn = %self.txn.id, %group, %error, "no vote");
+                tracing::debug!(txn = %self.txn.id, %group, %error, "participant did not vote");
                 Vote::Unknown
             }
         };
@@ -280,7 +284,7 @@ impl Run {
                     .await
             }
             (Err(error), _) => Err(error),
-            (_, None) => Err(KvError::Unknown("begun after its end".to_owned())),
+            (_, None) => Err(KvError::Unknown("the transaction had already ended".to_owned())),
         };
         self.voted(group, self.with_room(group, answer).await)
     }
@@ -299,7 +303,8 @@ impl Run {
         self.voted(group, self.with_room(group, answer).await)
     }
 
-    /// `None`: it may be committed. Whoever meets the intents finds out.
+    /// `None` means that it may have been committed. Any request that encounters the intents finds
+    /// out.
     async fn commit(&self) -> Option<TxnState> {
         let body = Body::Commit(wire::Commit {
             txn: Some(txn_name(self.txn.id)),
@@ -321,7 +326,7 @@ impl Run {
             match resolver::send_decision(&self.router, group, &self.txn, committed).await {
                 Ok(()) => return Some(Event::Finished(group)),
                 Err(error) => {
-                    tracing::debug!(txn = %self.txn.id, %group, %error, "a participant did not take the decision");
+                    tracing::debug!(txn = %self.txn.id, %group, %error, "could not send the decision to a participant");
                     clock::sleep(RECORD_POLL_INTERVAL).await;
                 }
             }
@@ -334,8 +339,8 @@ impl Run {
     }
 }
 
-/// Deletes a bucket without versions: its name in group 0 and its facts in every data group, or nothing. Its open uploads end with
-/// it (`leader::sweep`).
+/// Atomically deletes a bucket that has no versions: its name in group 0 and its state in every
+/// data group. Its open uploads end with it (`leader::sweep`).
 pub(crate) async fn delete_bucket(
     router: &Arc<Router>,
     name: &str,
@@ -352,7 +357,7 @@ pub(crate) async fn delete_bucket(
     let deleted = run(router, GroupId::DIRECTORY, || async {
         let bucket = router.bucket(name).await?;
         let bucket = bucket.filter(&is_meant).ok_or(Refusal::NoSuchBucket)?;
-        // Every data group, also those that have no member on this node.
+        // Include data groups that have no replica on this node.
         let groups = router.map().groups().chain([GroupId::DIRECTORY]);
         Ok(groups.map(|group| (group, close(bucket.id))).collect())
     });

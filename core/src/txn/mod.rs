@@ -1,14 +1,17 @@
-//! Transactions over several groups: two-phase commit, where each participant and the coordinator's record is a Raft group.
+//! Transactions across several groups: two-phase commit in which each participant, and the
+//! coordinator's record, is a Raft group.
 //!
 //! ```text
 //!   pending (coordinator's group) ─┐
-//!   prepare (participants)         ┴─ all vote yes ──> commit (coordinator's group) ──> answer ──> finish, drop
-//!                                     one votes no ──> aborted (coordinator's group) ──> answer ──> finish, drop
+//!   prepare (participants)         ┴─ all vote yes ──> commit (coordinator's group) ──> respond ──> finish, drop
+//!                                     one votes no ──> aborted (coordinator's group) ──> respond ──> finish, drop
 //! ```
-//! Three files are values in, values out: `coordinator` says what to propose next, `participant` what a group's answer
-//! means, `recovery` what to do about another transaction's intent. `driver` and `resolver` carry that out.
+//! Three modules are pure: `coordinator` decides what to propose next, `participant` interprets a
+//! group's response, and `recovery` decides how to handle another transaction's intent. `driver`
+//! and `resolver` execute those decisions.
 //!
-//! Elsewhere: what pending, prepare, commit and finish do to a group's state (`state::{decide, prepare}`).
+//! Elsewhere: how pending, prepare, commit and finish change a group's state
+//! (`state::{decide, prepare}`).
 
 pub mod coordinator;
 pub(crate) mod driver;

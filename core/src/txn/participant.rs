@@ -1,31 +1,31 @@
-//! What a group's answer to its part of a transaction means.
+//! Interprets a group's response to its part of a transaction.
 
 use crate::ids::BucketId;
 use crate::state::answer::{Answer, Done, TryAgain};
 use crate::state::intent::TxnRef;
 use crate::types::{Refusal, Written};
 
-/// A group's answer to `pending` or `prepare`.
+/// A group's response to `pending` or `prepare`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Vote {
-    /// Its intents are laid, and stay until the decision.
+    /// The intents are written, and remain until the decision.
     Yes,
-    /// Refused for good; no intent was laid.
+    /// Rejected permanently; no intent was written.
     No(Refusal),
-    /// Another transaction holds what it needs; no intent was laid.
+    /// Blocked by another transaction; no intent was written.
     Blocked(TxnRef),
-    /// The group lacks facts of this bucket; no intent was laid.
+    /// The group's state for this bucket is missing or outdated; no intent was written.
     FactsBehind(BucketId),
-    /// Planned with an old epoch, map or placement; no intent was laid.
+    /// Planned with an outdated epoch, map or placement; no intent was written.
     Replan,
-    /// Nothing was proposed: the disk is too full for what the part writes.
+    /// Nothing was proposed, because the disk is too full for the part's writes.
     NoRoom(String),
-    /// No answer, or one that says too little: intents may be laid.
+    /// No response, or an inconclusive one; intents may have been written.
     Unknown,
 }
 
 impl Vote {
-    /// The vote in an answer, and what the part's writes will be.
+    /// Extracts the vote from a response, along with the versions that the part will write.
     pub fn of(answer: Answer) -> (Vote, Vec<Option<Written>>) {
         match answer {
             Answer::Done(Done::Transacted(written)) => (Vote::Yes, written),

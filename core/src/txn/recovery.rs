@@ -1,40 +1,43 @@
-//! What to do about an intent of another transaction, as a pure function. Anybody can finish a transaction; only the record
-//! in its coordinator's group decides.
+//! Decides, as a pure function, how to handle another transaction's intent. Any node can finish a
+//! transaction, but only the record in the coordinator's group decides its outcome.
 //!
 //! Always true:
-//! * An intent is applied only after the record says committed, and removed only after it says aborted.
-//! * "No record" decides nothing: the transaction is over, or has not begun. So the intent is looked at again. If it is
-//!   still there, the abort is recorded first, so that a late `pending` or `commit` is refused.
+//! * An intent is applied only after the record says committed, and removed only after it says
+//!   aborted.
+//! * "No record" decides nothing: the transaction is either over or has not begun. The intent is
+//!   therefore checked again. If it still exists, the abort is recorded first, so that a late
+//!   `pending` or `commit` is rejected.
 //!
-//! Elsewhere: carrying the steps out (`resolver`).
+//! Elsewhere: executing the steps (`resolver`).
 
 use crate::state::intent::TxnState;
 
-/// What is known of the transaction.
+/// The observed state of the transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Known {
     /// A linearizable read of the coordinator's group found this record.
     Record(TxnState),
-    /// It found none.
+    /// The read found no record.
     NoRecord,
-    /// It found none, and a later look at the intent found that still there.
+    /// The read found no record, and a later check found that the intent still exists.
     NoRecordButIntent,
 }
 
-/// What to do next.
+/// The next recovery step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Next {
     /// Read the record again after a while.
     Wait,
-    /// Look at the intent again. If it is gone, nothing is in the way any more.
+    /// Check the intent again. If it is gone, nothing blocks the caller.
     CheckIntent,
-    /// Write the abort to the record; the answer is the decision, which may be a commit.
+    /// Write the abort to the record. The response is the decision, which may be a commit.
     Abort,
-    /// Carry the decision out where the intent lies.
+    /// Apply the decision in the group that holds the intent.
     Finish { committed: bool },
 }
 
-/// For a writer or sweeper. `may_wait`: it holds no intents itself, and its time to wait is not over.
+/// For a writer or sweeper. `may_wait` means that it holds no intents itself and has not yet timed
+/// out.
 pub fn next_step(known: Known, may_wait: bool) -> Next {
     match known {
         Known::Record(TxnState::Committed) => Next::Finish { committed: true },

@@ -1,11 +1,13 @@
-//! Finishes transactions from outside: for readers and writers that meet an intent, and for sweepers.
+//! Finishes transactions on behalf of readers and writers that encounter an intent, and of
+//! sweepers.
 //!
 //! ```text
-//!   read the record in the coordinator's group ──> wait, or write the abort ──> carry the decision out where the intent lies
+//!   read the record in the coordinator's group ──> wait, or write the abort ──> apply the decision to the intent
 //! ```
 //! Always true:
-//! * Only somebody who holds no intents waits for a decision, up to `DECISION_TIMEOUT`. Then the abort is recorded.
-//! * Anybody can finish a decided transaction, any number of times.
+//! * Only a caller that holds no intents waits for a decision, for up to `DECISION_TIMEOUT`. Then
+//!   the abort is recorded.
+//! * Any caller can finish a decided transaction, any number of times.
 //!
 //! Elsewhere: which step comes next (`recovery`, a pure function).
 
@@ -26,15 +28,17 @@ use crate::state::intent::{TxnRef, TxnState, txn_name};
 use crate::state::read;
 use crate::types::KvError;
 
-/// How long a writer that meets an intent waits for the decision before it has the transaction aborted.
+/// How long a writer that encounters an intent waits for the decision before it aborts the
+/// transaction.
 pub(super) const DECISION_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often it reads the record meanwhile.
+/// How often it polls the record while waiting.
 pub(crate) const RECORD_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-// ---- intents in the way ----
+// ---- blocking intents ----
 
-/// Takes the intents of `txn` out of the way in `group`: waits for the decision, has the abort recorded if none comes in
-/// time, and carries it out there. For callers that hold no intents; they try their command again afterwards.
+/// Resolves the intents of `txn` in `group`: waits for the decision, records an abort if it does
+/// not arrive in time, and applies the decision there. For callers that hold no intents; they retry
+/// their command afterward.
 pub(crate) async fn resolve_after_wait(
     router: &Router,
     group: &Group,
@@ -44,7 +48,8 @@ pub(crate) async fn resolve_after_wait(
     resolved.map_err(not_ours)
 }
 
-/// What came of somebody else's transaction, or of a bucket's facts, may be unknown. The caller's own command was not done.
+/// Maps `Unknown` to `Unavailable`: the outcome of another transaction or of a bucket state push
+/// may be unknown, but the caller's own command was not executed.
 pub(crate) fn not_ours(error: KvError) -> KvError {
     match error {
         KvError::Unknown(why) => KvError::Unavailable(why),
@@ -52,7 +57,7 @@ pub(crate) fn not_ours(error: KvError) -> KvError {
     }
 }
 
-/// The same without waiting: an undecided transaction is aborted.
+/// Like `resolve_after_wait`, but aborts an undecided transaction immediately.
 pub(crate) async fn resolve_now(
     router: &Router,
     group: &Group,
@@ -101,8 +106,9 @@ async fn read_record(router: &Router, txn: &TxnRef) -> Result<Known, KvError> {
     Ok(record.map_or(Known::NoRecord, |record| Known::Record(record.state)))
 }
 
-/// Adds to `decisions` what the records of these transactions say, for a reader that met their intents in `group`. One
-/// without a record is resolved instead. Either way the reader looks again.
+/// Adds the recorded states of these transactions to `decisions`, for a reader that encountered
+/// their intents in `group`. A transaction without a record is resolved instead. In both cases the
+/// reader then reads again.
 pub(crate) async fn learn_decisions(
     router: &Router,
     group: &Group,
@@ -122,8 +128,8 @@ pub(crate) async fn learn_decisions(
     Ok(())
 }
 
-/// Removes the cause of a `TryAgain`, so that the command may be planned and proposed anew. Fails when only time or somebody
-/// else can remove it.
+/// Removes the cause of a `TryAgain`, so that the command can be planned and proposed again. Fails
+/// if only time or another party can remove it.
 pub(crate) fn handle_try_again<'a>(
     router: &'a Router,
     group: &'a Group,
@@ -136,7 +142,7 @@ pub(crate) fn handle_try_again<'a>(
                 let pushed = router.push_facts(bucket, group).await;
                 pushed.map_err(not_ours)
             }
-            // The next plan reads the facts anew.
+            // The next plan rereads the bucket state.
             TryAgain::StaleEpoch(_) => Ok(()),
             TryAgain::Moved(_) => router.reload_map().await,
             TryAgain::NeedsAllowance(account, needs) => {
@@ -153,7 +159,7 @@ pub(crate) fn handle_try_again<'a>(
 
 // ---- the record, and the participants ----
 
-/// Writes the abort to the record. Answers what the record says then, which may be a commit.
+/// Writes the abort to the record. Returns the record's resulting state, which may be a commit.
 pub(crate) async fn abort(router: &Router, txn: &TxnRef) -> Result<TxnState, KvError> {
     let coordinator = router.groups.get(txn.id.coordinator)?;
     let body = Body::Aborted(wire::Aborted {
@@ -165,7 +171,7 @@ pub(crate) async fn abort(router: &Router, txn: &TxnRef) -> Result<TxnState, KvE
     }
 }
 
-/// Brings a decision to all participants and drops the record.
+/// Sends a decision to all participants and drops the record.
 pub(crate) async fn finish_everywhere(
     router: &Router,
     txn: &TxnRef,
@@ -207,8 +213,8 @@ fn finish(txn: &TxnRef, committed: bool) -> Body {
 
 /// Drops the record. All participants must have the decision.
 pub(super) async fn drop_record(router: &Router, txn: &TxnRef) -> Result<(), KvError> {
-    // A command of our session, and the group learns with it that the transaction's own sequence is closed. The record may go
-    // only then.
+    // This command is sent in our session, so it also tells the group that the transaction's own
+    // sequence is closed. Only then may the record be dropped.
     send_decision(router, txn.id.coordinator, txn, false).await?;
     let coordinator = router.groups.get(txn.id.coordinator)?;
     let confirmed = txn.participants.iter().map(|group| u32::from(group.0));

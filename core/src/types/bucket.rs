@@ -1,4 +1,4 @@
-//! Buckets: their facts, their creation and their usage.
+//! Buckets: their state, creation and usage.
 
 use bytes::Bytes;
 
@@ -6,11 +6,11 @@ use super::lock::LockMode;
 use super::quota::Room;
 use crate::ids::{BucketId, TenantId};
 
-/// The facts of a bucket, as every group has them.
+/// The state of a bucket, replicated to every group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Bucket {
     pub id: BucketId,
-    /// Unique over all tenants.
+    /// Unique across all tenants.
     pub name: String,
     /// The tenant whose quota the bucket uses.
     pub tenant: TenantId,
@@ -21,7 +21,7 @@ pub struct Bucket {
     pub versioning: Versioning,
     /// Object lock. It cannot be removed.
     pub lock: Option<BucketLock>,
-    /// Rises with every change of the facts.
+    /// Increases with every change to the bucket state.
     pub epoch: u64,
     /// The gateway's own encoding (tagging, CORS, …).
     pub settings: Bytes,
@@ -45,7 +45,7 @@ pub struct BucketLock {
     pub default: Option<DefaultRetention>,
 }
 
-/// It begins when the version is written.
+/// The retention period begins when the version is written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DefaultRetention {
     pub mode: LockMode,
@@ -57,13 +57,13 @@ pub struct DefaultRetention {
 pub enum Period {
     /// 1 to 36,500.
     Days(u32),
-    /// 1 to 100, of 365 days.
+    /// 1 to 100. A year is 365 days.
     Years(u32),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateBucket {
-    /// The gateway has checked S3's rules. The core takes any name of 1 to 255 bytes.
+    /// The gateway has checked S3's naming rules. The core accepts any name of 1 to 255 bytes.
     pub name: String,
     pub tenant: TenantId,
     /// Canonical id of the owner.
@@ -75,14 +75,14 @@ pub struct CreateBucket {
     pub settings: Bytes,
 }
 
-/// What a bucket uses of its quota.
+/// A bucket's usage, which counts toward its quota.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Usage {
-    /// Of all versions, and of parts that no version names.
+    /// Total size of all versions, and of parts that belong to no version.
     pub bytes: u64,
     /// Keys whose newest version is not a delete marker.
     pub objects: u64,
-    /// Without delete markers.
+    /// Excludes delete markers.
     pub versions: u64,
     /// Delete markers.
     pub markers: u64,
@@ -90,12 +90,12 @@ pub struct Usage {
     pub uploads: u64,
     /// Bytes reserved for open stages and undecided transactions.
     pub reserved: u64,
-    /// Versions reserved for the same.
+    /// Versions reserved for open stages and undecided transactions.
     pub reserved_versions: u64,
 }
 
 impl Usage {
-    /// What a limit counts.
+    /// The usage that counts toward a quota.
     pub fn counted(&self) -> Room {
         Room {
             bytes: self.bytes + self.reserved,

@@ -1,4 +1,4 @@
-//! Changes of keys as the feed tells them, and tokens that say how far a reader has come.
+//! Key changes as reported by the change feed, and tokens that record a reader's position.
 
 use bytes::Bytes;
 use minikv_proto::row;
@@ -9,7 +9,7 @@ use super::content::{Malformed, group_of};
 use super::{KvError, Revision};
 use crate::ids::{BucketId, GroupId, VersionId};
 
-/// What happened to a key.
+/// The kind of change to a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ChangeKind {
     /// A version with content was written.
@@ -18,48 +18,49 @@ pub enum ChangeKind {
     DeleteMarker,
     /// The key was deleted in a bucket without versioning.
     Delete,
-    /// One version or delete marker was removed for good. An older one may be the newest now (`KeyChange::after`).
+    /// One version or delete marker was permanently removed. An older one may now be the newest
+    /// (`KeyChange::after`).
     RemoveVersion,
-    /// A version got other tags.
+    /// The tags of a version changed.
     Tags,
-    /// A version got another retention or legal hold.
+    /// The retention or legal hold of a version changed.
     Lock,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ChangeCause {
-    /// A write or delete that somebody asked for, alone or in a transaction.
+    /// A write or delete requested by a client, alone or in a transaction.
     Request,
-    /// Somebody completed an upload of parts.
+    /// A multipart upload was completed.
     Upload,
-    /// The time of the object was over.
+    /// The object expired.
     Expiry,
 }
 
-/// One change of a key. What it found (`before`) is what the previous change of the key left (`after`): whoever sees another value there
-/// has missed something.
+/// One change to a key. Its `before` equals the `after` of the key's previous change; a reader that
+/// sees a different value has missed a change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyChange {
     pub bucket: BucketId,
     pub key: Bytes,
     pub kind: ChangeKind,
     pub cause: ChangeCause,
-    /// Of the version that was written or changed. Something that was deleted takes a new revision.
+    /// The revision of the version that was written or changed. A deletion gets a new revision.
     pub revision: Revision,
-    /// The newest version of the key before. `None`: there was none.
+    /// The newest version of the key before the change, if any.
     pub before: Option<Revision>,
-    /// The newest version of the key afterwards. `None`: there is none.
+    /// The newest version of the key after the change, if any.
     pub after: Option<Revision>,
-    /// Whether the older version that a removal made the newest one is a delete marker. `None`: no version was uncovered, or the change
-    /// was recorded before cluster version 6.
+    /// Whether the older version exposed by a removal is a delete marker. `None` if no version was
+    /// exposed, or if the change was recorded before cluster version 6.
     pub uncovered_is_marker: Option<bool>,
     /// The version that was written, changed or removed.
     pub version: VersionId,
-    /// Clients know that version as "null".
+    /// Clients see that version's ID as "null".
     pub is_null: bool,
-    /// 0 if something was deleted.
+    /// 0 for a deletion.
     pub size: u64,
-    /// Empty if something was deleted.
+    /// Empty for a deletion.
     pub etag: String,
     /// Milliseconds since 1970.
     pub time_ms: u64,
@@ -67,53 +68,53 @@ pub struct KeyChange {
     pub origin: Bytes,
     /// `NewVersion::meta` of a put that has an origin. Otherwise empty.
     pub meta: Bytes,
-    /// Where it lies in the feed (`FeedToken::pass`).
+    /// The change's position in the feed (`FeedToken::pass`).
     pub group: GroupId,
     pub position: FeedPosition,
 }
 
-/// Which changes somebody wants to see.
+/// Selects the changes that a reader receives.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ChangeFilter {
-    /// `None`: of all buckets.
+    /// `None` selects all buckets.
     pub bucket: Option<BucketId>,
     /// Only keys that start with this.
     pub prefix: Bytes,
 }
 
-/// Some changes, those of a key in their order.
+/// A page of changes. Changes to the same key are in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChangesPage {
     pub changes: Vec<KeyChange>,
-    /// Goes on behind all that was looked at, shown or not.
+    /// Resumes after every change that was scanned, whether or not it matched the filter.
     pub next: FeedToken,
-    /// More may be there already. Otherwise wait (`Kv::changed`).
+    /// More changes may already be available. If false, wait (`Kv::changed`).
     pub more: bool,
 }
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ChangesError {
-    /// List the keys again, and go on from a token that was taken before.
+    /// List the keys again, and resume from a token taken before the listing.
     #[error(
-        "the token is too old: changes after it are not kept any more. List the keys again and go on from the token of that list"
+        "the token is too old: the changes after it are no longer retained. List the keys again and resume from the token of that listing"
     )]
     TooOld,
     #[error(transparent)]
     Kv(#[from] KvError),
 }
 
-/// A place in the feed of one group: its next change that a reader has not seen.
+/// A position in one group's feed: the next change that a reader has not seen.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct FeedPosition {
-    /// Of the group. After a loss that an operator accepted, log indexes repeat.
+    /// The group's incarnation. Log indexes repeat after an operator accepts data loss.
     pub incarnation: u32,
-    /// Of an entry in the log of the group.
+    /// The index of an entry in the group's log.
     pub index: u64,
-    /// Among the changes of that entry.
+    /// The position among that entry's changes.
     pub ordinal: u32,
 }
 
-/// How far a reader has come, in every group. It is good on every node of the cluster.
+/// A reader's position in every group. It is valid on every node of the cluster.
 ///
 /// ```text
 ///   | FeedToken (protobuf) | its xxh3_64, seed 1, lowest 32 bits, big-endian |
@@ -124,7 +125,7 @@ pub struct FeedToken {
     positions: Vec<(GroupId, FeedPosition)>,
 }
 
-/// Tells tokens of this format from others.
+/// Distinguishes tokens of this format from others.
 const SEED: u64 = 1;
 
 fn check_of(message: &[u8]) -> [u8; 4] {
@@ -132,7 +133,7 @@ fn check_of(message: &[u8]) -> [u8; 4] {
 }
 
 impl FeedToken {
-    /// A group that is not in the token was added later: all its changes are to come.
+    /// A group that is not in the token was added later, so all of its changes are unread.
     pub(crate) fn position(&self, group: GroupId) -> FeedPosition {
         let at = self.find(group);
         at.map_or_else(|_| FeedPosition::default(), |at| self.positions[at].1)
@@ -149,12 +150,14 @@ impl FeedToken {
         self.positions.binary_search_by_key(&group, |known| known.0)
     }
 
-    /// Whether it names these groups alone. Others are in no token that a store has given.
+    /// Whether the token contains only these groups. The store never issues a token with any
+    /// others.
     pub(crate) fn is_of(&self, groups: impl Fn(GroupId) -> bool) -> bool {
         self.positions.iter().all(|(group, _)| groups(*group))
     }
 
-    /// From now on the token goes on behind this change, which must be the next one of a page that began here.
+    /// Advances the token past this change, which must be the next one in a page read from this
+    /// token.
     pub fn pass(&mut self, change: &KeyChange) {
         let behind = FeedPosition {
             ordinal: change.position.ordinal.saturating_add(1),
@@ -163,23 +166,23 @@ impl FeedToken {
         self.set(change.group, behind);
     }
 
-    /// Whether a reader that has come so far has seen all that one at `other` has seen.
+    /// Whether a reader at this token has seen everything that a reader at `other` has seen.
     pub fn reaches(&self, other: &FeedToken) -> bool {
         let mut others = other.positions.iter();
         others.all(|(group, position)| self.position(*group) >= *position)
     }
 
-    /// Whether a reader who goes on from here comes to this change.
+    /// Whether a reader that resumes from this token will reach this change.
     pub fn is_before(&self, change: &KeyChange) -> bool {
         self.position(change.group) <= change.position
     }
 
-    /// A reader who goes on from there misses nothing that comes after either of the two.
+    /// A token that misses no change after either of the two.
     pub fn earlier(&self, other: &FeedToken) -> FeedToken {
         self.pick(other, Ord::min)
     }
 
-    /// A reader who goes on from there sees nothing again that lies before either of the two.
+    /// A token that repeats no change before either of the two.
     pub fn later(&self, other: &FeedToken) -> FeedToken {
         self.pick(other, Ord::max)
     }
@@ -254,7 +257,7 @@ mod tests {
 
     /// Clients keep tokens, and other versions of minikv read them.
     #[test]
-    fn a_token_keeps_its_bytes() {
+    fn token_encoding_is_stable() {
         let token = token(&[(2, 1, 0x1234, 5), (1, 1, 7, 0)]);
         let hex: String = token
             .to_bytes()
@@ -266,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_says_nothing_of_groups_that_came_later() {
+    fn groups_added_after_a_token_start_at_the_beginning() {
         let known = token(&[(1, 1, 7, 2)]);
         assert_eq!(known.position(GroupId(1)).index, 7);
         assert_eq!(known.position(GroupId(2)), FeedPosition::default());
@@ -284,9 +287,9 @@ mod tests {
         assert!(!reader.reaches(&other) && !other.reaches(&reader));
     }
 
-    /// Whoever has to catch up from two places begins at the earlier one, in every group.
+    /// A reader that must catch up from two tokens starts at the earlier position in every group.
     #[test]
-    fn of_two_tokens_the_earlier_and_the_later_are_found_group_by_group() {
+    fn earlier_and_later_are_computed_per_group() {
         let one = token(&[(1, 1, 7, 0), (2, 1, 9, 3)]);
         let two = token(&[(1, 2, 3, 0), (2, 1, 9, 1), (3, 1, 5, 0)]);
         let earlier = token(&[(1, 1, 7, 0), (2, 1, 9, 1), (3, 0, 0, 0)]);
@@ -300,16 +303,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_token_is_read_as_it_was_written(
+        fn token_round_trips(
             positions in proptest::collection::vec(any::<(u16, u32, u64, u32)>(), 0..12),
         ) {
             let token = token(&positions);
             prop_assert_eq!(FeedToken::parse(&token.to_bytes()).unwrap(), token);
         }
 
-        /// A token that lost or changed a byte would skip changes, or read others.
+        /// A truncated or corrupted token would skip changes or return the wrong ones.
         #[test]
-        fn what_is_no_token_is_refused(
+        fn invalid_token_is_rejected(
             bytes in proptest::collection::vec(any::<u8>(), 0..60), at in any::<usize>(), with in 1u8..,
         ) {
             prop_assert!(FeedToken::parse(&bytes).is_err());

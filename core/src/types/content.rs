@@ -1,7 +1,7 @@
-//! The content of a version: names of its bytes, which are the same on every replica. Places on one node are in
-//! `engine::places`.
+//! The content of a version: identifiers of its data, which are the same on every replica.
+//! Node-local locations are in `engine::places`.
 //!
-//! Always true: two contents have the same bytes only if both rows are marked `shared`.
+//! Always true: two contents share data only if both rows are marked `shared`.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub struct Malformed(pub &'static str);
 /// The chunks of one stage, in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChunkRun {
-    /// Vshard of the object.
+    /// The object's shard.
     pub vshard: VShard,
     pub stage: StageId,
     /// Number of chunks. Their ordinals start at 0.
@@ -35,7 +35,8 @@ pub enum Content {
     /// The payload of an entry, or a part of it.
     Inline {
         payload: PayloadId,
-        /// Where the content begins in the payload: a transaction has several contents in one.
+        /// Offset of the content in the payload. A transaction stores several contents in one
+        /// payload.
         offset: u32,
         len: u32,
         /// CRC64NVME of the content, checked by every read.
@@ -107,8 +108,9 @@ impl ChunkRun {
     }
 }
 
-/// Nodes that have acknowledged bytes, each with `Member.since_index` of its own state at that time. If the node left
-/// the group and came back since, its index is a higher one, and it may have removed the bytes.
+/// Nodes that have acknowledged data, each with the `Member.since_index` from its own state at that
+/// time. A node that has since left the group and rejoined has a higher index, and may have removed
+/// the data.
 pub type Holders = BTreeMap<u64, u64>;
 
 /// The nodes on which chunks `first..first + count` of a run are durable.

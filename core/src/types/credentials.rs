@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::ids::TenantId;
 
-/// The secret and the rights of an access key.
+/// The secret and permissions of an access key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct AccessKey {
     /// `Debug` does not print it.
@@ -44,16 +44,17 @@ impl std::fmt::Debug for Credentials {
 /// A secret that all nodes of a cluster share.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct SharedSecret {
-    /// Raised by every change. 0: there is no such secret.
+    /// Incremented by every change. 0 means that the secret does not exist.
     pub revision: u64,
     /// `Debug` does not print it.
     pub value: Bytes,
 }
 
 impl SharedSecret {
-    /// Name of the key ring, the only secret that gateways can read: without it they could not decrypt what clients ask for.
+    /// Name of the key ring. It is the only secret that gateways can read, because they need it to
+    /// decrypt objects for clients.
     pub const KEYRING: &'static str = "keyring";
-    /// Number of their table in group 0.
+    /// The number of the shared secrets table in group 0.
     pub(crate) const TABLE: u8 = 1;
 }
 
@@ -65,7 +66,7 @@ impl std::fmt::Debug for SharedSecret {
     }
 }
 
-/// What belongs together: users, keys, quotas and buckets.
+/// A set of users, keys, quotas and buckets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Tenant {
     pub id: TenantId,
@@ -75,13 +76,13 @@ pub struct Tenant {
     pub settings: Bytes,
 }
 
-/// A change of users, access keys, policies and tenants: one entry.
+/// A change to users, access keys, policies or tenants, applied as one entry.
 #[derive(Clone, PartialEq, Eq)]
 pub enum IdentityChange {
     Nothing,
     /// Key and row.
     Put(Bytes, Bytes),
     Delete(Bytes),
-    /// The planner has seen that it has neither users nor buckets.
+    /// The planner has verified that the tenant has no users or buckets.
     DeleteTenant(TenantId),
 }

@@ -1,15 +1,15 @@
-//! Errors of the core, by what the caller can do: a refusal is final, other requests may be tried again. After
-//! `Unknown` the write may or may not have happened.
+//! Errors of the core, classified by what the caller can do: a `Refusal` is final, and other errors
+//! may be retried. After `Unknown`, the write may or may not have happened.
 
 use super::bucket::Bucket;
 
-/// A final answer, decided when the committed entry was applied. Nothing was changed.
+/// A final rejection, decided when the committed entry was applied. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
-    /// A condition (`If-Match`, `If-None-Match`, …) did not hold.
-    #[error("a precondition did not hold")]
+    /// A condition (`If-Match`, `If-None-Match`, …) failed.
+    #[error("precondition failed")]
     PreconditionFailed,
-    /// There is none, or it is being deleted.
+    /// The bucket does not exist, or is being deleted.
     #[error("no such bucket")]
     NoSuchBucket,
     #[error("the bucket name is taken")]
@@ -25,32 +25,33 @@ pub enum Refusal {
     /// It was never created, or it was completed or aborted.
     #[error("no such upload")]
     NoSuchUpload,
-    /// CompleteMultipartUpload names a part that does not exist or has another ETag.
-    #[error("part {0} is missing or differs")]
+    /// CompleteMultipartUpload lists a part that does not exist or has a different ETag.
+    #[error("part {0} is missing or has a different ETag")]
     InvalidPart(u32),
     /// The stage was abandoned or claimed before.
     #[error("the stage has ended")]
     StageGone,
-    /// Of the tenant or the bucket.
+    /// The tenant's or the bucket's quota.
     #[error("quota exceeded")]
     QuotaExceeded,
     /// A retention or a legal hold protects the version.
     #[error("locked")]
     Locked,
-    /// A check of a transaction, by its number.
-    #[error("check {0} did not hold")]
+    /// A transaction check failed. Holds its index.
+    #[error("check {0} failed")]
     CheckFailed(u32),
     #[error("the transaction was aborted")]
     Aborted,
     #[error("no such tenant")]
     NoSuchTenant,
-    #[error("the bucket has no object lock")]
+    #[error("object lock is not enabled on the bucket")]
     NoLock,
     /// A bucket with object lock must have versioning enabled, always.
-    #[error("object lock needs versioning")]
+    #[error("object lock requires versioning")]
     LockNeedsVersions,
-    /// The bucket changed before the write was applied, and its caller may not write there any more.
-    #[error("forbidden since the bucket changed")]
+    /// The bucket changed before the write was applied, and the caller is no longer allowed to
+    /// write to it.
+    #[error("access denied after a change to the bucket")]
     Forbidden,
     /// This build does not have the feature.
     #[error("not supported: {0}")]
@@ -64,13 +65,14 @@ pub enum KvError {
     /// No leader, a stalled disk, overload, or the node is stopping. Nothing was changed. 503.
     #[error("unavailable: {0}")]
     Unavailable(String),
-    /// Too many writes compete for the last room of a quota. Nothing was changed. 503, and the client should wait longer each time.
+    /// Too many writes are competing for the last capacity of a quota. Nothing was changed. 503;
+    /// the client should back off.
     #[error("slow down: {0}")]
     SlowDown(String),
-    /// The disk is too full for new bytes. Nothing was changed. 507.
-    #[error("no room: {0}")]
+    /// The disk is too full for new data. Nothing was changed. 507.
+    #[error("out of space: {0}")]
     NoRoom(String),
-    /// The copy on this disk is damaged, and no other member has one. 500, with the object's name.
+    /// The copy on this disk is damaged, and no other replica has one. 500, with the object's name.
     #[error("damaged: {0}")]
     Damaged(String),
     /// The write was proposed, and its outcome is not known. It must not be proposed again. 503.
@@ -80,7 +82,7 @@ pub enum KvError {
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CreateBucketError {
-    /// This bucket has the name. The gateway decides whether it is the caller's own.
+    /// The existing bucket with that name. The gateway decides whether the caller owns it.
     #[error("the bucket name is taken")]
     Exists(Box<Bucket>),
     #[error(transparent)]

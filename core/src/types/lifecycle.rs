@@ -1,4 +1,5 @@
-//! Lifecycle rules: the core goes through the versions and deletes, the gateway decides what is due.
+//! Lifecycle rules: the core scans and deletes versions, and the gateway decides which ones are
+//! due.
 //!
 //! ```text
 //!   bucket's settings --rules--> Rules                              gateway, which understands the settings
@@ -15,9 +16,9 @@ use bytes::Bytes;
 
 use super::Bucket;
 
-/// Understands the gateway's own encoding in buckets and versions.
+/// Interprets the gateway's own encoding of buckets and versions.
 pub trait Lifecycle: Send + Sync + Debug {
-    /// The rules of a bucket. `None`: it has none. If they cannot be read, nothing in the bucket expires.
+    /// The rules of a bucket, if any. If they cannot be read, nothing in the bucket expires.
     fn rules(&self, bucket: &Bucket) -> Result<Option<Arc<dyn Rules>>, UnreadableRules>;
 
     /// Length of a day. Versions become due at the beginning of a day, counted from 1970, never within one.
@@ -31,7 +32,8 @@ pub struct UnreadableRules(pub String);
 
 /// The rules of one bucket, as pure functions.
 pub trait Rules: Send + Sync {
-    /// No rule concerns keys without one of these prefixes. Ascending, and none is a prefix of another.
+    /// Rules apply only to keys with one of these prefixes. They are sorted, and none is a prefix
+    /// of another.
     fn prefixes(&self) -> Vec<Bytes>;
 
     /// Whether a version must be deleted.
@@ -74,15 +76,15 @@ pub enum Rank {
 /// A version must be deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Due {
-    /// Only if there are still so many versions with content between it and the newest.
+    /// Delete only if at least this many versions with content are still between it and the newest.
     pub newer: u32,
 }
 
-/// Counters since the process started. A *walk* goes through one bucket in one group.
+/// Counters since the process started. A *walk* scans one bucket in one group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LifecycleCounts {
     pub walks: u64,
-    /// End of the last walk, by the wall clock; 0: there was none.
+    /// Wall-clock time at which the last walk ended, or 0 if none has.
     pub last_walk_ms: u64,
     /// Versions and uploads that were checked.
     pub seen: u64,
@@ -94,11 +96,12 @@ pub struct LifecycleCounts {
     pub markers: u64,
     /// Uploads that were aborted.
     pub uploads: u64,
-    /// They were due, but had changed before the entry was applied.
+    /// Items that were due, but changed before the entry was applied.
     pub overtaken: u64,
-    /// They are due, but object lock protects them. They are checked again a day later.
+    /// Items that are due, but protected by object lock. They are checked again a day later.
     pub protected: u64,
-    /// They are due, but delayed, for example by a transaction. They are checked again in the next round.
+    /// Items that are due, but delayed, for example by a transaction. They are checked again in the
+    /// next round.
     pub waiting: u64,
     /// Buckets whose rules cannot be read, as of the last round. Nothing in them expires.
     pub trouble: Vec<String>,

@@ -12,19 +12,20 @@ pub struct ListPage {
     pub items: Vec<ListItem>,
     /// More pages follow.
     pub truncated: bool,
-    /// Where the next page begins. It may lie behind the last item, and a page may have no items at all: the work for
-    /// a page is bounded, so it may end among many delete markers.
+    /// Where the next page begins. This may be past the last item, and a page may be empty: the
+    /// work per page is bounded, so a page can end in a long run of delete markers.
     pub resume: Option<ListPoint>,
 }
 
-/// A position in a listing, behind everything that was listed.
+/// A position in a listing, after everything listed so far.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ListPoint {
     /// The last key or rolled-up prefix.
     pub after: Bytes,
-    /// With `versions`: the last version of that key; `None`: all of them.
+    /// With `versions`, the last listed version of that key. `None` means that all were listed.
     pub after_version: Option<VersionId>,
-    /// `after` is a key that is not shown, such as a deleted one. The prefix it would be rolled up to may still be to come.
+    /// `after` is a hidden key, such as a deleted one. The prefix that it rolls up to may not have
+    /// been listed yet.
     pub after_hidden: bool,
 }
 

@@ -4,7 +4,7 @@
 pub enum LockMode {
     /// Users with the permission may end it early.
     Governance,
-    /// Nobody can end it early.
+    /// No user can end it early.
     Compliance,
 }
 

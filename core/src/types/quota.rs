@@ -3,7 +3,7 @@
 use super::bucket::Usage;
 use crate::ids::{BucketId, TenantId};
 
-/// Whose room it is.
+/// The owner of a quota.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum AccountId {
     Tenant(TenantId),
@@ -18,7 +18,7 @@ pub struct Room {
 }
 
 impl Room {
-    /// What a new object takes. `size`: the bytes to be stored, if they are known.
+    /// The capacity that a new object needs. `size` is the number of bytes to store, if known.
     pub fn of_object(size: Option<u64>) -> Room {
         Room {
             bytes: size.unwrap_or(0),
@@ -26,7 +26,7 @@ impl Room {
         }
     }
 
-    /// What a part of an upload takes. The upload has counted as an object since it was created.
+    /// The capacity that a part needs. Its upload has counted as an object since it was created.
     pub fn of_part(size: Option<u64>) -> Room {
         Room {
             objects: 0,
@@ -35,16 +35,16 @@ impl Room {
     }
 }
 
-/// `None`: as much as there is.
+/// `None` means unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Limit {
     pub bytes: Option<u64>,
     pub objects: Option<u64>,
 }
 
-/// Even a small limit on bytes allows so many objects.
+/// Even a small byte limit allows this many objects.
 const MIN_OBJECTS: u64 = 1_000;
-/// Beyond that, objects of this size on average.
+/// Above that minimum, the object limit assumes this average size.
 const BYTES_PER_OBJECT: u64 = 1 << 10;
 
 impl Limit {
@@ -60,7 +60,7 @@ impl Limit {
         }
     }
 
-    /// A limit on bytes alone would not end a flood of empty objects, so it brings one on objects.
+    /// A byte limit alone would not stop a flood of empty objects, so it implies an object limit.
     pub fn with_objects(self) -> Limit {
         let enough = |bytes: u64| (bytes / BYTES_PER_OBJECT).max(MIN_OBJECTS);
         Limit {
@@ -70,15 +70,15 @@ impl Limit {
     }
 }
 
-/// What a tenant uses, with its buckets.
+/// The usage of a tenant and its buckets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TenantUsage {
     pub id: TenantId,
     pub name: String,
-    /// With what is left of deleted buckets until it is removed.
+    /// Includes the data of deleted buckets until it is removed.
     pub usage: Usage,
     pub limit: Limit,
-    /// By name.
+    /// Sorted by name.
     pub buckets: Vec<BucketUsage>,
 }
 

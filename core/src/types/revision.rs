@@ -1,4 +1,4 @@
-//! The revision of a key: what clients of the key-value API compare and send back.
+//! The revision of a key, which clients of the key-value API compare and send back.
 
 use std::fmt;
 
@@ -7,20 +7,22 @@ use bytes::Bytes;
 use super::version::{Version, Written};
 use crate::ids::{BucketId, VShard, VersionId};
 
-/// Rises with every write of a key, also across deletes: of two revisions of one key, the higher one is newer. Revisions of
-/// different keys say nothing about each other.
+/// Increases with every write of a key, even across deletes: of two revisions of one key, the
+/// higher is newer. Revisions of different keys are not comparable.
 ///
-/// Clients see 16 lower-case hex digits. It is the sequence within the vshard, as the version id is, but can be compared.
+/// Clients see 16 lowercase hex digits. Like the version ID, it is the sequence number within the
+/// shard, but unlike the ID it can be compared.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Revision(pub u64);
 
 impl Revision {
-    /// Of a version that this store has written.
+    /// The revision of a version written by this store.
     pub fn of(id: VersionId) -> Revision {
         Revision(id.seq())
     }
 
-    /// The version with this revision under a key, for conditions and reads. Nobody knows yet whether there is one.
+    /// The ID of the key's version with this revision, for conditions and reads. The version may
+    /// not exist.
     pub fn version_of(self, bucket: BucketId, key: &Bytes) -> VersionId {
         VersionId::seal(VShard::of(bucket, key), self.0)
     }
@@ -60,7 +62,7 @@ mod tests {
 
     /// A client keeps revisions in its own records, as text.
     #[test]
-    fn a_revision_is_read_as_it_was_written() {
+    fn revision_round_trips_as_text() {
         let revision = Revision(0x2a_1000);
         assert_eq!(revision.to_string(), "00000000002a1000");
         assert_eq!(Revision::parse("00000000002a1000"), Some(revision));
@@ -77,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_names_the_version_it_came_from() {
+    fn revision_identifies_the_version_it_came_from() {
         let (bucket, key) = (BucketId(7), Bytes::from_static(b"jobs/1"));
         for revision in [Revision(0), Revision(0x2a_1000), Revision(u64::MAX)] {
             let id = revision.version_of(bucket, &key);

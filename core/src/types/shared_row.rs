@@ -1,23 +1,23 @@
-//! Rows of the gateway's own that all nodes of a cluster share.
+//! Gateway-defined rows that all nodes of a cluster share.
 
 use bytes::Bytes;
 
-/// Which table.
+/// Identifies a shared table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SharedTable {
-    /// Servers elsewhere to which this one may connect.
+    /// External servers that this server may connect to.
     Targets,
-    /// How far the changes of keys were delivered to each of them.
+    /// The delivery position in the change feed for each target.
     Deliveries,
-    /// Stores elsewhere to which buckets may be replicated.
+    /// External stores that buckets may be replicated to.
     Sites,
-    /// What replication has to tell of each bucket: what failed, and which existing objects were looked at.
+    /// Replication status per bucket: failures, and which existing objects have been scanned.
     Replications,
 }
 
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct SharedRow {
-    /// Raised by every change.
+    /// Incremented by every change.
     pub revision: u64,
     /// `Debug` does not print it.
     pub value: Bytes,

@@ -14,7 +14,7 @@ pub struct Check {
     pub must: Must,
 }
 
-/// What must be true of the current version of a key.
+/// A condition on the current version of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Must {
     /// It is an object, not a delete marker.

@@ -33,7 +33,8 @@ pub struct Part {
 /// The parts of an upload at one value of its counter.
 #[derive(Clone, Debug, Default)]
 pub struct Parts {
-    /// Every UploadPart raises it. CompleteMultipartUpload states the value for which it was planned.
+    /// Incremented by every UploadPart. CompleteMultipartUpload carries the value at which it was
+    /// planned.
     pub counter: u64,
     /// Ascending by number.
     pub parts: Vec<Part>,
@@ -55,7 +56,7 @@ pub struct NewPart {
 /// The result of CompleteMultipartUpload.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Completed {
-    /// The upload is an object. The same answer comes when an earlier request has completed it.
+    /// The upload is now an object. This is also the result if an earlier request completed it.
     Done {
         written: Written,
         etag: String,

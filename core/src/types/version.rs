@@ -1,4 +1,4 @@
-//! Versions of an object: what a write needs, what it returns, and what a read finds.
+//! Object versions: the inputs and results of writes, and the results of reads.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,11 +12,12 @@ use super::lock::Lock;
 use super::revision::Revision;
 use crate::ids::{BucketId, StageId, VersionId};
 
-/// Conditions of a client. They are checked against the current version of the key when the entry is applied.
+/// A client's preconditions. They are checked against the current version of the key when the entry
+/// is applied.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Conditions {
-    /// `If-Match`: the object must have one of these ETags (without quotes; `*`: any). Without an object the answer
-    /// is `NoSuchKey`.
+    /// `If-Match`: the object must have one of these ETags (without quotes; `*` matches any). If
+    /// there is no object, the result is `NoSuchKey`.
     pub if_match: Option<Vec<String>>,
     /// `If-None-Match`: there must be no object with one of these ETags (`*`: any).
     pub if_none_match: Option<Vec<String>>,
@@ -24,7 +25,8 @@ pub struct Conditions {
     pub if_match_size: Option<u64>,
     /// `x-amz-if-match-last-modified-time` (DeleteObject), milliseconds.
     pub if_match_modified_ms: Option<u64>,
-    /// The object must have this revision. Without an object the answer is `NoSuchKey`. Needs cluster version 5.
+    /// The object must have this revision. If there is no object, the result is `NoSuchKey`.
+    /// Requires cluster version 5.
     pub if_match_revision: Option<Revision>,
 }
 
@@ -37,12 +39,15 @@ pub struct NewVersion {
     pub size: u64,
     /// The gateway's own encoding of headers, user metadata, checksums and owner. At most 16 KiB.
     pub meta: Bytes,
-    /// The gateway's own encoding of facts that may change without a new version (`Kv::set_tags`). At most 16 KiB.
+    /// The gateway's own encoding of attributes that may change without a new version
+    /// (`Kv::set_tags`). At most 16 KiB.
     pub tags: Bytes,
-    /// As the client asked. The bucket's default is added when the version is written. Parts have none.
+    /// As requested by the client. The bucket's default is added when the version is written. Parts
+    /// have no lock.
     pub lock: Lock,
-    /// The key is deleted after this time, unless it is renewed (`Kv::renew`) or written before. `None`: it stays for ever. Of a stored
-    /// version: as it was asked for at last, and only of the newest.
+    /// The key is deleted after this time, unless it is renewed (`Kv::renew`) or overwritten first.
+    /// `None` means no expiry. In a stored version, this is the most recently requested TTL, and is
+    /// set only on the newest version.
     pub ttl: Option<Duration>,
 }
 
@@ -59,9 +64,9 @@ pub enum VersionSelector {
 pub struct Version {
     pub bucket: BucketId,
     pub key: Bytes,
-    /// Null versions have one, too. Clients see it unless `is_null`.
+    /// Null versions have an ID too. Clients see it unless `is_null`.
     pub id: VersionId,
-    /// Clients know the version as "null".
+    /// Clients see the version ID as "null".
     pub is_null: bool,
     pub is_latest: bool,
     /// It has no content.
@@ -80,7 +85,8 @@ pub struct Version {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Written {
     pub id: VersionId,
-    /// Clients know the version as "null". They get no version header then, unless versioning is enabled or suspended.
+    /// Clients see the version ID as "null". They then get no version header, unless versioning is
+    /// enabled or suspended.
     pub is_null: bool,
     pub modified_ms: u64,
 }
@@ -90,9 +96,9 @@ pub struct Written {
 pub struct Deleted {
     /// The delete marker that was created.
     pub marker: Option<VersionId>,
-    /// Clients know that marker as version "null".
+    /// Clients see the marker's version ID as "null".
     pub marker_is_null: bool,
-    /// The version that was removed for good was a delete marker.
+    /// The permanently removed version was a delete marker.
     pub removed_marker: bool,
     /// There was a version before.
     pub existed: bool,
@@ -105,8 +111,8 @@ pub enum NewContent {
     Staged(Staged),
 }
 
-/// A complete stage: every chunk is durable, and no reader sees it. It must be claimed by a put or a part, or
-/// abandoned.
+/// A complete stage: every chunk is durable, but invisible to readers. It must be claimed by a put
+/// or a part, or abandoned.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Staged {
     pub stage: StageId,

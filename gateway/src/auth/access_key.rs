@@ -1,13 +1,13 @@
-//! Access keys: who a key belongs to, and its secret.
+//! Access keys: their principals and secrets.
 //!
 //! ```text
-//!   fixed         root, the config file's users, the demo: always current
-//!   remembered    users of the directory, as they were when their key was read (`tenancy::identity`)
+//!   fixed         root, users from the config file, the demo: always current
+//!   remembered    cached directory users, as of when their key was read (`tenancy::identity`)
 //! ```
 //! Always true:
-//! * a secret is never printed, and leaves this file only as a signature or a key that is derived from it;
-//! * a fixed key counts before a remembered one. Whoever writes the config file can always get in, and nobody can take their key over
-//!   by making another one of the same name.
+//! * a secret is never printed, and leaves this file only as a signature or a derived key;
+//! * a fixed key takes precedence over a cached one. The operator who writes the config file can
+//!   always get in, and their key cannot be taken over by creating another with the same name.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -29,7 +29,8 @@ use super::signature_v2;
 use super::signature_v4::{Scope, SignError, Signer, SigningKey};
 use crate::object::encryption::keys::MasterKey;
 
-/// What is told of an access key that proved nothing: its beginning. People paste secrets into the wrong field.
+/// Truncates an unauthenticated access key for display, because people paste secrets into the wrong
+/// field.
 pub fn beginning(claimed: &str) -> String {
     let all = claimed.chars().count();
     let start: String = claimed.chars().take(8.min(all / 2)).collect();
@@ -43,9 +44,10 @@ pub struct AccessKey {
 
 struct Secret {
     text: SecretString,
-    /// The last derived signing key. It changes once a day, and deriving it takes a tenth of a small request.
+    /// The last derived signing key. It changes once a day, and deriving it costs a tenth of a
+    /// small request.
     derived: Mutex<Option<(Scope, SigningKey)>>,
-    /// Whether somebody signed with it since this was asked last (`KeyStore::take_used`).
+    /// Whether it has signed a request since the last `KeyStore::take_used`.
     is_used: AtomicBool,
 }
 
@@ -61,7 +63,7 @@ impl AccessKey {
         }
     }
 
-    /// The same secret, with what is known now of its holder.
+    /// The same secret with an updated principal.
     pub fn with_principal(&self, principal: Principal) -> AccessKey {
         AccessKey {
             principal: Arc::new(principal),
@@ -73,9 +75,9 @@ impl AccessKey {
         &self.principal
     }
 
-    /// Notes that a good signature was made with it.
+    /// Records that the key produced a valid signature.
     pub fn mark_used(&self) {
-        // Reading first spares the cores from fighting over it.
+        // Load first to avoid cache line contention between cores.
         if !self.secret.is_used.load(Ordering::Relaxed) {
             self.secret.is_used.store(true, Ordering::Relaxed);
         }
@@ -102,25 +104,26 @@ impl AccessKey {
         signature_v2::Signature::of(self.secret.text.expose_secret(), text)
     }
 
-    /// Whether a token for the HTTP port was signed with this key. In constant time.
+    /// Checks in constant time whether a token for the HTTP port was signed with this key.
     pub fn has_signed(&self, token: &[u8], signature: &[u8]) -> bool {
         bearer::is_signed(self.secret.text.expose_secret(), token, signature)
     }
 
-    /// Whether this is its secret. In constant time, whatever the lengths are.
+    /// Checks the secret in constant time, regardless of length.
     pub fn has_secret(&self, secret: &str) -> bool {
         let digest = |text: &str| Sha256::digest(text);
         let own = digest(self.secret.text.expose_secret());
         own.ct_eq(&digest(secret)).into()
     }
 
-    /// With which the sessions that are made from it are signed.
+    /// The key that signs sessions created from this access key.
     pub fn session_key(&self, master: &MasterKey) -> SessionKey {
         let (access_key, secret) = (&self.principal.access_key, &self.secret.text);
         SessionKey::derive(master, access_key, secret.expose_secret())
     }
 
-    /// Signs a request that the server sends to its own admin port in the holder's name. `payload`: hex SHA-256 of the body.
+    /// Signs a request that the server sends to its own admin port on the holder's behalf.
+    /// `payload` is the hex SHA-256 of the body.
     pub fn sign_admin(
         &self,
         method: &Method,
@@ -138,7 +141,8 @@ impl AccessKey {
         signer.sign(method, uri, headers, payload, now).map(drop)
     }
 
-    /// Path and query of a request to the S3 port that anybody may send in the holder's name for `expires` seconds.
+    /// Returns the path and query of a presigned S3 request that anyone may send on the holder's
+    /// behalf for `expires` seconds.
     pub fn presign(
         &self,
         request: &http::request::Parts,
@@ -170,17 +174,18 @@ impl fmt::Debug for AccessKey {
     }
 }
 
-/// Where a signature's key is looked up.
+/// Looks up the key for a signature.
 pub trait Keys {
     fn get(&self, access_key: &str) -> Option<Arc<AccessKey>>;
 
-    /// The key of a session, by its token. Where sessions do not count, there is none.
+    /// The key for a session token. Fails where sessions are not accepted.
     fn of_session(&self, _access_key: &str, _token: &str) -> Result<Arc<AccessKey>, AuthError> {
         Err(AuthError::Token)
     }
 }
 
-/// The key that a signature names. `token`: that of the request, if it says something.
+/// Finds the key that a signature refers to. `token` is the request's session token; an empty one
+/// is ignored.
 pub fn find(
     keys: &dyn Keys,
     access_key: &str,
@@ -195,14 +200,15 @@ pub fn find(
     }
 }
 
-/// Keys of the directory that are remembered. All are forgotten when there are more, and read again when they are used.
+/// Maximum number of cached directory keys. When it is exceeded, the cache is cleared and keys are
+/// reloaded on use.
 const MAX_REMEMBERED: usize = 10_000;
 
 #[derive(Default, Debug)]
 pub struct KeyStore {
     keys: RwLock<HashMap<String, Arc<AccessKey>>>,
     remembered: RwLock<BTreeMap<String, Arc<AccessKey>>>,
-    /// Those that were used, and are not remembered any more.
+    /// Keys that were used and have since been evicted.
     left: Mutex<Vec<String>>,
     /// Display names by canonical id.
     names: RwLock<HashMap<String, String>>,
@@ -243,12 +249,12 @@ impl KeyStore {
         fixed.or_else(|| self.remembered.read().get(access_key).cloned())
     }
 
-    /// Whether the directory has no say in this key.
+    /// Whether the key is fixed, and so independent of the directory.
     pub fn is_fixed(&self, access_key: &str) -> bool {
         self.keys.read().contains_key(access_key)
     }
 
-    /// Remembers a key of the directory, unless it is known from a later reading.
+    /// Caches a directory key, unless a newer revision is already cached.
     pub fn remember(&self, key: &Arc<AccessKey>) {
         let read_at = |key: &AccessKey| key.principal.member.as_ref().map(|member| member.revision);
         let mut remembered = self.remembered.write();
@@ -274,7 +280,7 @@ impl KeyStore {
         }
     }
 
-    /// The keys of the directory that were used since this was asked last.
+    /// The directory keys that were used since the last call.
     pub fn take_used(&self) -> Vec<String> {
         let mut used = std::mem::take(&mut *self.left.lock());
         let remembered = self.remembered.read();
@@ -301,9 +307,9 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// Nothing that is logged holds a secret.
+    /// Log output never contains a secret.
     #[test]
-    fn secrets_do_not_print() {
+    fn secrets_are_not_printed() {
         let store = KeyStore::new();
         store.put("AK", "canary-secret", Principal::root("AK"));
         let printed = format!("{store:?} {:?}", store.get("AK").unwrap());
@@ -311,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_secret_takes_effect_at_once() {
+    fn new_secret_takes_effect_immediately() {
         let store = KeyStore::new();
         let scope = |date: &str| Scope {
             date: date.into(),

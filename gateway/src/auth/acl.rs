@@ -1,4 +1,4 @@
-//! What ACLs allow: which actions a permission stands for, and which callers a grant means.
+//! ACL evaluation: which actions a permission covers, and which callers a grant applies to.
 //!
 //! | permission | of a bucket | of an object |
 //! |---|---|---|
@@ -9,14 +9,15 @@
 //!
 //! FULL_CONTROL is all of them.
 //!
-//! Always true: an ACL only allows. A Deny of any policy wins (`permit`), and a key has no more than its own policy (`member`).
+//! Always true: an ACL can only allow. A Deny in any policy wins (`permit`), and a key never gets
+//! more than its own policy allows (`member`).
 
 use super::action::Action;
 use super::permit::BucketRules;
 use super::principal::{DEFAULT_TENANT, Principal, Role, owner_id};
 use crate::object::acl::{Acl, Grantee, ObjectAcl, Owner, Permission};
 
-/// Whose ACL decides about an action.
+/// Which ACL governs an action.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Of {
     Bucket,
@@ -39,8 +40,8 @@ fn needed(action: Action) -> Option<(Of, Permission)> {
     })
 }
 
-/// Whether the owner and the ACL of the object decide about this, so that it must be looked up first. All else is the business of
-/// the bucket's owner.
+/// Whether the object's owner and ACL govern this action, so that the object must be looked up
+/// first. The bucket's owner governs all other actions.
 pub fn asks_object(action: Action) -> bool {
     matches!(needed(action), Some((Of::Object, _)))
         || matches!(
@@ -49,7 +50,7 @@ pub fn asks_object(action: Action) -> bool {
         )
 }
 
-/// Who owns the object that an action is done to, if its owner decides and is not the bucket's.
+/// The object's owner, if it governs this action and differs from the bucket's owner.
 pub fn other_owner<'a>(
     rules: &BucketRules,
     object: Option<&'a ObjectAcl>,
@@ -59,17 +60,17 @@ pub fn other_owner<'a>(
     (rules.has_acls() && asks_object(action)).then_some(owner)
 }
 
-/// To whom something is granted. More comes later.
+/// The recipient of a grant, ordered from weakest to strongest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Granted {
     Nothing,
-    /// To the caller's tenant, which passes it on by policies.
+    /// To the caller's tenant, which delegates it through policies.
     ToTenant,
-    /// To the caller, or to everybody.
+    /// To the caller, or to the public.
     ToCaller,
 }
 
-/// What the ACLs of a bucket, and of the object that a call is about, grant to a caller.
+/// The access that the bucket's and the target object's ACLs grant to a caller.
 pub fn granted(
     rules: &BucketRules,
     object: Option<&ObjectAcl>,
@@ -98,7 +99,8 @@ fn of_acl(acl: &Acl, who: &Principal, needed: Permission, ignores_public: bool) 
         Grantee::AllUsers if !ignores_public => Granted::ToCaller,
         Grantee::AuthenticatedUsers if !ignores_public && has_key => Granted::ToCaller,
         Grantee::Id(id) if has_key && who.is_owner(id) => Granted::ToCaller,
-        // Root has the id of the default tenant. Its grants are not for the others there.
+        // Root has the ID of the default tenant. Its grants do not extend to that tenant's other
+        // users.
         Grantee::Id(_) if who.role == Role::User && who.tenant == DEFAULT_TENANT => {
             Granted::Nothing
         }
@@ -142,7 +144,7 @@ mod tests {
 
     /// The table at the head of this file.
     #[test]
-    fn a_permission_allows_its_actions_and_no_other() {
+    fn permission_allows_its_actions_and_no_others() {
         use Action::*;
         let bob = Principal::user("BOB", TenantId(2), "bob");
         let allowed = |permission| {
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_means_those_that_it_names() {
+    fn grant_applies_only_to_its_grantee() {
         let nobody = &**Principal::nobody();
         let (bob, eve) = (
             Principal::user("BOB", TenantId(2), "bob"),
@@ -211,7 +213,7 @@ mod tests {
 
     /// Every ACL has a grant for its owner, and root's id is that of the default tenant.
     #[test]
-    fn what_root_grants_itself_is_not_for_users_of_the_default_tenant() {
+    fn grants_to_root_do_not_apply_to_users_of_the_default_tenant() {
         let own = grant(id(&owner_id(DEFAULT_TENANT)), Permission::FullControl);
         let rules = rules(Ownership::ObjectWriter, Some(own));
         let bob = Principal::user("BOB", DEFAULT_TENANT, "bob");
@@ -220,9 +222,9 @@ mod tests {
         assert_eq!(granted(&Principal::root("ROOT")), Granted::ToCaller);
     }
 
-    /// Buckets have ACLs disabled at first, and may disable them again.
+    /// ACLs are disabled on new buckets, and can be disabled again later.
     #[test]
-    fn what_is_disabled_or_blocked_grants_nothing() {
+    fn disabled_or_blocked_acls_grant_nothing() {
         let public = Asked::Canned(Canned::PublicRead).acl("owner", "owner");
         let mut rules = rules(Ownership::ObjectWriter, public);
         let nobody = &**Principal::nobody();

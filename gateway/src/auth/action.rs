@@ -1,21 +1,22 @@
-//! What a request does: the actions that policies name.
+//! The actions that policies refer to.
 //!
 //! Always true:
-//! * an S3 action has AWS's name, as the service authorization reference writes it;
-//! * an action of S3's kind that AWS does not have is named `s3:`, too, so that `s3:*` means everything with a bucket;
-//! * what the admin port does is named `minikv:`.
+//! * an S3 action has the name given in AWS's service authorization reference;
+//! * an S3-style action that AWS does not have also uses the `s3:` prefix, so that `s3:*` covers
+//!   every bucket operation;
+//! * admin port actions use the `minikv:` prefix.
 
 /// Defines `Action`, its list and its names.
 macro_rules! actions {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
-        /// What a call does.
+        /// The action that a request performs.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
         pub enum Action { $($(#[$doc])* $variant,)* }
 
         impl Action {
             pub const ALL: &[Action] = &[$(Action::$variant,)*];
 
-            /// As policies write it: `s3:GetObject`.
+            /// The name used in policies, such as `s3:GetObject`.
             pub const fn name(self) -> &'static str {
                 match self { $(Action::$variant => $name,)* }
             }
@@ -40,10 +41,10 @@ actions! {
     DeleteBucketPolicy = "s3:DeleteBucketPolicy",
     GetBucketPolicyStatus = "s3:GetBucketPolicyStatus",
     GetBucketPublicAccessBlock = "s3:GetBucketPublicAccessBlock",
-    /// Deleting it, too.
+    /// Also covers deletion.
     PutBucketPublicAccessBlock = "s3:PutBucketPublicAccessBlock",
     GetBucketOwnershipControls = "s3:GetBucketOwnershipControls",
-    /// Deleting them, too.
+    /// Also covers deletion.
     PutBucketOwnershipControls = "s3:PutBucketOwnershipControls",
     GetBucketTagging = "s3:GetBucketTagging",
     PutBucketTagging = "s3:PutBucketTagging",
@@ -121,7 +122,7 @@ actions! {
     ReadAudit = "minikv:ReadAudit",
 }
 
-/// What an action is done to.
+/// The kind of resource that an action applies to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scope {
     /// No bucket.
@@ -179,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_action_has_a_name_of_its_own() {
+    fn every_action_has_a_unique_name() {
         let names: BTreeSet<&str> = Action::ALL.iter().map(|action| action.name()).collect();
         assert_eq!(names.len(), Action::ALL.len());
         for action in Action::ALL {

@@ -1,6 +1,7 @@
-//! Requests that nobody has signed.
+//! Anonymous (unsigned) requests.
 //!
-//! Always true: they have no name and no rights of their own. Only the policy of a bucket can let them do something.
+//! Always true: they have no identity and no permissions of their own. Only a bucket's policy can
+//! allow them anything.
 
 use http::HeaderMap;
 
@@ -35,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_without_a_signature_has_no_signed_body() {
+    fn unsigned_request_cannot_have_a_signed_body() {
         let admit = |word: &str| {
             let mut headers = HeaderMap::new();
             headers.insert("x-amz-content-sha256", word.parse().unwrap());

@@ -1,7 +1,8 @@
-//! Basic authentication: access key and secret key as name and password, as `curl -u` sends them.
+//! Basic authentication: access key and secret key as user name and password, as `curl -u` sends
+//! them.
 //!
-//! Always true: the secret is compared in constant time. It travels as it is, so whoever takes it makes sure that nobody can read it on
-//! its way (`http/kv/caller`).
+//! Always true: the secret is compared in constant time. It is sent in the clear, so the caller
+//! must ensure that it cannot be read in transit (`http/kv/caller`).
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use super::access_key::Keys;
 use super::authenticate::AuthError;
 use super::principal::Principal;
 
-/// Name and password of a request, in base64.
+/// The request's user name and password, in base64.
 pub fn of_headers(headers: &HeaderMap) -> Option<&str> {
     let value = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (kind, credentials) = value.trim().split_once(' ')?;
@@ -23,7 +24,7 @@ pub fn of_headers(headers: &HeaderMap) -> Option<&str> {
         .then(|| credentials.trim())
 }
 
-/// Whose they are. `AuthError::Signature`: the secret is wrong.
+/// Returns the principal for these credentials, or `AuthError::Signature` if the secret is wrong.
 pub fn authenticate(credentials: &str, keys: &dyn Keys) -> Result<Arc<Principal>, AuthError> {
     let decoded = BASE64
         .decode(credentials)
@@ -34,7 +35,7 @@ pub fn authenticate(credentials: &str, keys: &dyn Keys) -> Result<Arc<Principal>
     check(access_key, secret, keys)
 }
 
-/// Whose key it is, if this is its secret.
+/// Returns the key's principal if the secret is correct.
 pub fn check(access_key: &str, secret: &str, keys: &dyn Keys) -> Result<Arc<Principal>, AuthError> {
     let key = keys.get(access_key);
     let key = key.ok_or_else(|| AuthError::UnknownKey(access_key.to_owned()))?;
@@ -51,7 +52,7 @@ mod tests {
     use crate::auth::access_key::KeyStore;
 
     #[test]
-    fn only_the_whole_secret_opens() {
+    fn only_the_exact_secret_authenticates() {
         let keys = KeyStore::new();
         keys.put("ALICE", "se:cret", Principal::root("ALICE"));
         let opens = |text: &str| authenticate(&BASE64.encode(text), &keys).map(drop);

@@ -1,13 +1,17 @@
-//! Tokens for the HTTP port (JWT): the holder of an access key signs one, and gives it to a program that cannot sign requests.
+//! Bearer tokens (JWT) for the HTTP port. The holder of an access key signs one and gives it to a
+//! program that cannot sign requests.
 //!
 //! ```text
 //!   {"alg":"HS256","kid":ACCESS-KEY,"typ":"JWT"} . {"aud":"minikv","iat":...,"exp":...} . HMAC-SHA256(secret key, both)      each in base64url
 //! ```
-//! The console makes others for its sessions, from the secret that somebody signs in with. No server keeps a list of them. Always true:
-//! * a token is good for its own audience: one of a session is worth nothing in an `Authorization` header, and the other way round;
-//! * a token opens what its key opens at that moment, so a disabled or rotated key takes its tokens along;
-//! * whatever it says of its own algorithm, only HMAC-SHA256 counts;
-//! * one with a field that this build does not know is refused: it could be a restriction.
+//! The console creates tokens for its sessions from the secret that the user signs in with. Servers
+//! keep no list of tokens. Always true:
+//! * a token is valid only for its own audience: a session token is rejected in an `Authorization`
+//!   header, and vice versa;
+//! * a token has its key's current permissions, so disabling or rotating a key revokes its tokens;
+//! * only HMAC-SHA256 is accepted, whatever algorithm the token claims;
+//! * a token with a field that this build does not know is rejected, because the field could be a
+//!   restriction.
 
 use std::sync::Arc;
 
@@ -25,12 +29,12 @@ use super::principal::Principal;
 use super::session::Session;
 
 const ALGORITHM: &str = "HS256";
-/// Who takes a token.
+/// The service that accepts a token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Audience {
-    /// The HTTP port, from whoever holds it.
+    /// The HTTP port, from any bearer.
     Port,
-    /// The console's own side of that port, which puts it together from its two halves.
+    /// The console's part of that port, which reassembles the token from its two halves.
     Console,
 }
 
@@ -57,13 +61,13 @@ struct Header {
 #[serde(deny_unknown_fields)]
 struct Claims {
     aud: String,
-    /// In seconds since 1970, as `exp`.
+    /// In seconds since 1970, like `exp`.
     iat: u64,
     exp: u64,
 }
 
 fn part(value: &impl Serialize) -> String {
-    let json = serde_json::to_vec(value).expect("texts and numbers are JSON");
+    let json = serde_json::to_vec(value).expect("strings and numbers always serialize to JSON");
     BASE64URL.encode(json)
 }
 
@@ -71,7 +75,7 @@ fn read<T: DeserializeOwned>(part: &str) -> Option<T> {
     serde_json::from_slice(&BASE64URL.decode(part).ok()?).ok()
 }
 
-/// A token that is good from `now` until `expires`, in seconds since 1970.
+/// Creates a token that is valid from `now` until `expires`, in seconds since 1970.
 pub fn make(
     audience: Audience,
     access_key: &str,
@@ -101,7 +105,7 @@ pub(super) fn is_signed(secret_key: &str, signed: &[u8], signature: &[u8]) -> bo
     hmac::verify(&key, signed, signature).is_ok()
 }
 
-/// The token of a request. Only this header counts: URLs end up in logs.
+/// The request's token. It is read only from this header, because URLs end up in logs.
 pub fn of_headers(headers: &HeaderMap) -> Option<&str> {
     let value = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (kind, token) = value.trim().split_once(' ')?;
@@ -114,7 +118,7 @@ pub fn claimed_key(token: &str) -> Option<String> {
     Some(header.kid)
 }
 
-/// Whose token it is, if it is good for this audience at `now`.
+/// Returns the token's principal, if the token is valid for this audience at `now`.
 pub fn authenticate(
     audience: Audience,
     token: &str,
@@ -163,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_good_for_its_time_and_only_as_its_key_signed_it() {
+    fn token_is_valid_only_unexpired_and_as_signed_by_its_key() {
         let keys = KeyStore::new();
         keys.put("ALICE", "secret", Principal::root("ALICE"));
         let opens = |token: &str| authenticate(Audience::Port, token, &keys, 1_500).map(drop);
@@ -195,9 +199,10 @@ mod tests {
         }
     }
 
-    /// A token of a session is made by whoever knows the secret, so what is made with it lasts. Elsewhere it must open nothing.
+    /// Creating a session token requires the secret, so grants made with it may outlast it. It must
+    /// not be accepted anywhere else.
     #[test]
-    fn a_token_is_good_for_its_own_audience_only() {
+    fn token_is_valid_only_for_its_own_audience() {
         let keys = KeyStore::new();
         keys.put("ALICE", "secret", Principal::root("ALICE"));
         for (audience, other) in [
@@ -217,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_comes_in_its_header_and_with_its_kind() {
+    fn token_is_read_only_from_a_bearer_authorization_header() {
         let of = |value: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(AUTHORIZATION, value.parse().unwrap());

@@ -1,7 +1,7 @@
 //! Keys for the bodies that MinIO's admin client encrypts with the secret of the caller.
 //!
-//! Always true: deriving one takes a core for tens of milliseconds, and with Argon2id 64 MiB. So it is done only for callers
-//! whose signature was good, and not on the threads of the sockets.
+//! Always true: a derivation takes tens of milliseconds of CPU and, with Argon2id, 64 MiB. It is
+//! therefore done only for callers with a valid signature, and never on the socket threads.
 
 use std::num::NonZeroU32;
 
@@ -24,16 +24,16 @@ impl Derivation {
         match self {
             Derivation::Argon2id => {
                 let params = Params::new(64 << 10, 1, 4, Some(key.len()));
-                let params = params.expect("they are within Argon2's limits");
+                let params = params.expect("the parameters are within Argon2's limits");
                 let mut memory = vec![Block::default(); params.block_count()];
                 let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
                 let secret = secret.as_bytes();
                 argon2
                     .hash_password_into_with_memory(secret, salt, &mut key[..], &mut memory)
-                    .expect("no secret is as long as 4 GiB");
+                    .expect("the secret is shorter than 4 GiB");
             }
             Derivation::Pbkdf2 => {
-                let rounds = NonZeroU32::new(8_192).expect("it is not 0");
+                let rounds = NonZeroU32::new(8_192).expect("8192 is not zero");
                 let hash = pbkdf2::PBKDF2_HMAC_SHA256;
                 pbkdf2::derive(hash, rounds, salt, secret.as_bytes(), &mut key[..]);
             }

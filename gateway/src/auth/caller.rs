@@ -1,4 +1,4 @@
-//! Who sends a request, and what a decision may want to know of it.
+//! The sender of a request, and the request attributes that authorization may need.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -24,19 +24,21 @@ pub struct Caller {
     has_ended_upload: bool,
 }
 
-/// A header or parameter as policies see it, instead of the one in the request. `None`: it counts as not sent.
+/// A header or parameter value that policies see instead of the one in the request. `None` means
+/// that it counts as not sent.
 pub type Override = (&'static str, Option<String>);
 
-/// What a call says that is not its whole request: a message of gRPC, or one item of a document. Policies judge this, and not headers and a
-/// query that have no effect on the call.
+/// The parameters of a call that is only part of a request: a gRPC message, or one item of a
+/// document. Policies evaluate these instead of the request's headers and query, which have no
+/// effect on the call.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Said {
-    /// Parameters, by the names that S3 has for them.
+    /// Parameters, under their S3 names.
     pub query: Vec<(&'static str, String)>,
     pub headers: Vec<(&'static str, String)>,
 }
 
-/// Headers about the sender: they are the same for all that a request says.
+/// Headers that describe the sender. They apply to every call in a request.
 const OF_SENDER: [&str; 2] = ["referer", "user-agent"];
 
 #[derive(Debug)]
@@ -45,24 +47,24 @@ struct CallerRequest {
     buckets: FoundBuckets,
 }
 
-/// Of a request, once its signature is verified.
+/// The attributes of a request whose signature has been verified.
 #[derive(Clone, Debug)]
 pub struct RequestFacts {
-    /// All headers, those of a presigned URL among them, without the signature.
+    /// All headers, including those from a presigned URL, but without the signature.
     pub headers: HeaderMap,
     /// Decoded.
     pub query: Vec<(String, String)>,
-    /// Of the client. None for calls that the server makes for itself.
+    /// The client's address. `None` for the server's internal calls.
     pub address: Option<IpAddr>,
     /// Whether the client used TLS, possibly to a trusted proxy.
     pub tls: bool,
     /// `1.2` or `1.3`, of the connection to this server.
     pub tls_version: Option<&'static str>,
-    /// Where it was sent.
+    /// The region that the request was sent to.
     pub region: Arc<str>,
     /// In seconds since 1970.
     pub now: u64,
-    /// None: nobody signed it.
+    /// `None` for an anonymous request.
     pub signature: Option<Signature>,
 }
 
@@ -71,7 +73,7 @@ pub struct Signature {
     pub version: Version,
     /// `REST-HEADER`, `REST-QUERY-STRING` or `POST`.
     pub kind: &'static str,
-    /// In seconds since 1970, if it says when.
+    /// In seconds since 1970, if the signature includes a time.
     pub signed_at: Option<u64>,
 }
 
@@ -79,7 +81,7 @@ pub struct Signature {
 #[derive(Clone, Copy, Debug)]
 pub struct ClientAddress(pub IpAddr);
 
-/// How a request arrived, as an extension of it.
+/// How a request arrived, as a request extension.
 #[derive(Clone, Copy, Debug)]
 pub struct Transport {
     /// What a trusted proxy reports about the client's connection.
@@ -101,7 +103,8 @@ impl Transport {
 }
 
 impl RequestFacts {
-    /// Of a write that the server makes for itself. It leaves the cluster on no unprotected way, and many policies deny what does.
+    /// For the server's internal writes. They count as TLS, because they never leave the cluster
+    /// unprotected and many policies deny insecure transport.
     pub fn of_server(region: Arc<str>, now: u64) -> RequestFacts {
         RequestFacts {
             headers: HeaderMap::new(),
@@ -131,7 +134,7 @@ impl Caller {
         }
     }
 
-    /// The same caller and request. Buckets that it finds are noted for itself alone.
+    /// The same caller and request, with a separate record of the buckets it resolves.
     pub fn again(&self) -> Caller {
         Caller {
             said: self.said.clone(),
@@ -141,7 +144,7 @@ impl Caller {
         }
     }
 
-    /// The same caller and request, for a call that says this.
+    /// The same caller and request, for a call with these parameters.
     pub fn saying(&self, said: Said) -> Caller {
         Caller {
             said: Some(Arc::new(said)),
@@ -170,7 +173,8 @@ impl Caller {
         Caller { method, ..self }
     }
 
-    /// The same caller and request, about a multipart upload that has ended. The headers that it was created with are gone.
+    /// The same caller and request, for a multipart upload that has ended. The headers that it was
+    /// created with are no longer available.
     pub(crate) fn with_ended_upload(&self) -> Caller {
         Caller {
             has_ended_upload: true,
@@ -182,7 +186,7 @@ impl Caller {
         self.has_ended_upload
     }
 
-    /// What the change feed records with its writes.
+    /// The origin that the change feed records with this caller's writes.
     pub fn origin(&self) -> bytes::Bytes {
         let principal = match self.role {
             Role::Nobody => "Anonymous",
@@ -197,7 +201,7 @@ impl Caller {
         Some(value.as_deref())
     }
 
-    /// Without a request: the server itself, the demo, a test.
+    /// A caller without a request: the server itself, the demo, or a test.
     pub fn alone(principal: Principal) -> Caller {
         static NOTHING: LazyLock<Arc<CallerRequest>> = LazyLock::new(|| {
             Arc::new(CallerRequest {
@@ -224,7 +228,7 @@ impl Caller {
         }
     }
 
-    /// The same caller, as it is known by now.
+    /// The same caller with an updated principal.
     pub fn as_now(&self, principal: Arc<Principal>) -> Cow<'_, Caller> {
         match Arc::ptr_eq(&principal, &self.principal) {
             true => Cow::Borrowed(self),
@@ -250,7 +254,7 @@ impl Caller {
         }
         let request = self.request();
         let is_of_request = match name {
-            // Only a signature proves it.
+            // Only trustworthy in a signed request.
             "x-amz-content-sha256" => request.signature.is_some(),
             name => OF_SENDER.contains(&name),
         };
@@ -261,7 +265,7 @@ impl Caller {
             }
             _ => {
                 let value = request.headers.get(name)?.as_bytes();
-                // Operations trim the value, so a policy must judge it trimmed.
+                // Operations trim the value, so policies must evaluate the trimmed value.
                 Some(match str::from_utf8(value) {
                     Ok(text) => text.trim().into(),
                     Err(_) => String::from_utf8_lossy(value),
@@ -287,13 +291,13 @@ impl Caller {
         Some(found.1.as_str())
     }
 
-    /// Whether a write wants everybody to read what it makes (`x-amz-acl: public-read`).
+    /// Whether a write requests public read access (`x-amz-acl: public-read`).
     pub fn asks_public(&self) -> bool {
         let acl = self.request().headers.get("x-amz-acl");
         self.said.is_none() && acl.is_some_and(|acl| acl == "public-read")
     }
 
-    /// Those that the request has found.
+    /// The buckets that the request has resolved.
     pub fn buckets(&self) -> &FoundBuckets {
         &self.request.buckets
     }

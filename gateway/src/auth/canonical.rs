@@ -16,14 +16,14 @@
 use http::{HeaderMap, Method};
 use sha2::{Digest, Sha256};
 
-/// A path or query that is not UTF-8 under its percent-encoding.
+/// A path or query that is not UTF-8 after percent-decoding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the request URI is not valid UTF-8 under its percent-encoding")]
+#[error("the request URI is not valid UTF-8 after percent-decoding")]
 pub struct BadUri;
 
 const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
 
-/// Percent-encodes as SigV4 requires; `/` stays if it separates names.
+/// Percent-encodes as SigV4 requires. `/` is kept if `keep_slash` is set.
 pub fn encode_into(out: &mut String, text: &str, keep_slash: bool) {
     for byte in text.bytes() {
         match byte {
@@ -47,7 +47,7 @@ pub fn encode(text: &str, keep_slash: bool) -> String {
     out
 }
 
-/// Percent-decodes. A `%` without two hex digits stays, as URL parsers have it.
+/// Percent-decodes. A `%` without two hex digits is kept, as in URL parsers.
 pub fn decode(text: &str, plus_is_space: bool) -> Result<String, BadUri> {
     if !text
         .bytes()
@@ -100,7 +100,8 @@ pub fn query(pairs: &[(String, String)], without: &str) -> String {
     joined(encoded)
 }
 
-/// The same with the values of a repeated parameter as they were sent. MinIO's Go library signs that.
+/// Like `query`, but keeps the values of a repeated parameter in the order sent. MinIO's Go library
+/// signs this form.
 pub fn query_by_name(pairs: &[(String, String)], without: &str) -> String {
     let mut encoded = encoded(pairs, without);
     encoded.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -139,8 +140,8 @@ pub struct CanonicalRequest<'a> {
     pub signed_headers: &'a str,
     /// The SHA-256 of the body, or a word such as `UNSIGNED-PAYLOAD`.
     pub payload: &'a str,
-    /// Whether tabs in the values of headers stay. AWS's SDKs for Python and Java sign a space in their place, those for Rust and Go
-    /// the tab.
+    /// Whether tabs in header values are kept. The AWS SDKs for Python and Java sign a space
+    /// instead, and those for Rust and Go sign the tab.
     pub keeps_tabs: bool,
 }
 
@@ -176,7 +177,7 @@ impl CanonicalRequest<'_> {
     }
 }
 
-/// Removes white space around a value, and reduces it to one space within.
+/// Trims whitespace around a value, and collapses inner whitespace to one space.
 fn push_trimmed(out: &mut Vec<u8>, value: &[u8], keeps_tabs: bool) {
     let mut pending = false;
     for byte in value.trim_ascii() {
@@ -199,7 +200,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_query_is_sorted_and_encoded_anew() {
+    fn query_is_sorted_and_reencoded() {
         let pairs = query_pairs("b=2&a=%7e&a=+x&X-Amz-Signature=s&c&&=v").unwrap();
         assert_eq!(query(&pairs, "X-Amz-Signature"), "=v&a=%20x&a=~&b=2&c=");
     }
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn header_values_lose_needless_space() {
+    fn header_value_whitespace_is_collapsed() {
         let mut headers = HeaderMap::new();
         headers.append("x-a", "  a   b\t c ".parse().unwrap());
         headers.append("x-a", "d".parse().unwrap());
@@ -257,7 +258,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_encoded_is_decoded(text in any::<String>()) {
+        fn percent_encoding_round_trips(text in any::<String>()) {
             prop_assert_eq!(decode(&encode(&text, false), true).unwrap(), text.clone());
             prop_assert_eq!(decode(&encode(&text, true), false).unwrap(), text);
         }

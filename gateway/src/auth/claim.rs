@@ -1,8 +1,9 @@
 //! The signature that a request carries, in the `Authorization` header or in the query of a presigned URL.
 //!
-//! Only parsed here, verified in `authenticate`. Always true: a request with two signatures is refused, whatever their versions.
+//! It is only parsed here, and verified in `authenticate`. Always true: a request with two
+//! signatures is rejected, whatever their versions.
 //!
-//! Elsewhere: what a signature of Version 2 says (`signature_v2`).
+//! Elsewhere: parsing Version 2 signatures (`signature_v2`).
 
 use http::header::{AUTHORIZATION, ToStrError};
 use http::{HeaderMap, HeaderValue};
@@ -39,14 +40,14 @@ pub enum Version {
 /// Why a claim cannot be parsed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ClaimError {
-    /// Signature Version 2, on a port that never takes it.
+    /// Signature Version 2, on a port that never accepts it.
     #[error(
         "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256."
     )]
     SignatureV2,
     /// Signature Version 2, which the operator has turned off.
     #[error(
-        "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256: this server takes no Signature Version 2 (signature-v2 = false). boto3 signs with Version 4 if it is made with Config(signature_version=\"s3v4\")."
+        "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256: Signature Version 2 is disabled on this server (signature-v2 = false). boto3 signs with Version 4 if the client is created with Config(signature_version=\"s3v4\")."
     )]
     V2TurnedOff,
     /// Signed in the header and in the query.
@@ -85,12 +86,12 @@ fn is_query_auth(name: &str) -> bool {
     .any(|auth| name.eq_ignore_ascii_case(auth))
 }
 
-/// Proxies send an empty `Authorization` beside a presigned URL.
+/// Proxies send an empty `Authorization` header along with a presigned URL.
 fn says_something(value: &HeaderValue) -> bool {
     !value.as_bytes().trim_ascii().is_empty()
 }
 
-/// The `Authorization` header, if it says something.
+/// The `Authorization` header, unless it is empty.
 pub(super) fn authorization(headers: &HeaderMap) -> Option<&HeaderValue> {
     headers
         .get(AUTHORIZATION)
@@ -131,7 +132,7 @@ pub fn claimed_key(authorization: Option<&HeaderValue>, query: &str) -> Option<S
     })
 }
 
-/// The same; of temporary credentials the key that they were made from.
+/// Like `claimed_key`, but returns the parent key for temporary credentials.
 pub fn lasting_key(headers: &HeaderMap, query: &str) -> Option<String> {
     let pairs = canonical::query_pairs(query).unwrap_or_default();
     let token = session_token(headers, &pairs).ok().flatten();
@@ -183,7 +184,7 @@ pub fn read(headers: &HeaderMap, query: &[(String, String)]) -> Result<Option<Cl
     }
 }
 
-/// `key/date/region/service/aws4_request`; the key may hold slashes.
+/// `key/date/region/service/aws4_request`. The key may contain slashes.
 pub(super) fn parse_credential(text: &str) -> Option<(String, Scope)> {
     let mut parts = text.rsplitn(5, '/');
     let end = parts.next()?;
@@ -204,7 +205,7 @@ pub(super) fn parse_credential(text: &str) -> Option<(String, Scope)> {
     Some((key.to_owned(), scope))
 }
 
-/// Lower-case names, sorted, each once, `host` among them.
+/// The names must be lowercase, sorted and unique, and include `host`.
 fn check_signed_headers(names: &str) -> Result<(), &'static str> {
     let list: Vec<&str> = names.split(';').collect();
     let plain = |name: &&str| {
@@ -214,10 +215,10 @@ fn check_signed_headers(names: &str) -> Result<(), &'static str> {
                 .all(|b| b.is_ascii_graphic() && !b.is_ascii_uppercase())
     };
     if !list.iter().all(plain) {
-        return Err("SignedHeaders must be lower-case names between semicolons.");
+        return Err("SignedHeaders must be lowercase names separated by semicolons.");
     }
     if list.windows(2).any(|pair| pair[0] >= pair[1]) {
-        return Err("SignedHeaders must be sorted, each name once.");
+        return Err("SignedHeaders must be sorted and contain no duplicates.");
     }
     if list.binary_search(&"host").is_err() {
         return Err("the host header must be signed.");
@@ -242,7 +243,7 @@ fn from_header(text: &str, headers: &HeaderMap) -> Result<Claim, ClaimError> {
         .strip_prefix(ALGORITHM)
         .filter(|rest| rest.starts_with([' ', '\t']))
     else {
-        return Err(header_error(format!("the only algorithm is {ALGORITHM}.")));
+        return Err(header_error(format!("the only supported algorithm is {ALGORITHM}.")));
     };
     let (mut credential, mut signed_headers, mut signature) = (None, None, None);
     for field in fields.split(',') {
@@ -254,10 +255,10 @@ fn from_header(text: &str, headers: &HeaderMap) -> Result<Claim, ClaimError> {
             "Credential" => &mut credential,
             "SignedHeaders" => &mut signed_headers,
             "Signature" => &mut signature,
-            _ => return Err(header_error("it has a field that does not belong there.")),
+            _ => return Err(header_error("it contains an unknown field.")),
         };
         if slot.replace(value).is_some() {
-            return Err(header_error(format!("{name} is there twice.")));
+            return Err(header_error(format!("{name} appears more than once.")));
         }
     }
     let missing = |name: &str| header_error(format!("{name} is missing."));
@@ -316,7 +317,7 @@ fn from_query(query: &[(String, String)]) -> Result<Claim, ClaimError> {
             .map(|(_, value)| value.as_str());
         match (values.next(), values.next()) {
             (Some(value), None) => Ok(value),
-            (Some(_), Some(_)) => Err(query_error(format!("{wanted} is there twice."))),
+            (Some(_), Some(_)) => Err(query_error(format!("{wanted} appears more than once."))),
             (None, _) => Err(query_error(
                 "Query-string authentication version 4 requires the X-Amz-Algorithm, X-Amz-Credential, X-Amz-Signature, \
                  X-Amz-Date, X-Amz-SignedHeaders, and X-Amz-Expires parameters.",

@@ -1,6 +1,6 @@
-//! What policies may ask about a request: the values of their condition keys.
+//! The values of policy condition keys for a request.
 //!
-//! Read when a policy has such a condition, and not before: most requests are never asked.
+//! They are computed only when a policy has such a condition, since most requests never need them.
 
 use std::borrow::Cow;
 
@@ -13,24 +13,24 @@ use crate::object::acl::ObjectAcl;
 use crate::object::dates;
 use crate::object::tags::Tags;
 
-/// The request of a caller, and the object that it is about.
+/// A caller's request, and the object that it targets.
 pub struct CallFacts<'a> {
     pub caller: &'a Caller,
-    /// Of the bucket's tenant, 12 digits.
+    /// The 12-digit account number of the bucket's tenant.
     pub account: &'a str,
     pub tags: SaidTags<'a>,
 }
 
-/// What is in no header: tags, and what ACLs need.
+/// Inputs that do not come from headers: tags, and ACL information.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct SaidTags<'a> {
-    /// Those that the call brings in its document.
+    /// The tags in the call's body.
     pub new: Option<&'a Tags>,
-    /// Of the version that the caller asked for. None: not looked up.
+    /// The tags of the requested version. `None` if they were not looked up.
     pub of_object: Option<&'a Tags>,
     /// Owner and ACL of that version, or the owner of the one that the call writes.
     pub acl: Option<&'a ObjectAcl>,
-    /// The call sets an ACL that lets in everybody.
+    /// The call sets a public ACL.
     pub opens: bool,
 }
 
@@ -74,7 +74,8 @@ fn one<'a>(value: impl Into<Cow<'a, str>>) -> Values<'a> {
     Some(vec![value.into()])
 }
 
-/// The values of all tags with this name, which comes in small letters: an object may have both `Access` and `access`.
+/// The values of all tags that match this lowercase name. An object may have both `Access` and
+/// `access`.
 fn named<'a, K: AsRef<str>, V: Into<Cow<'a, str>>>(
     tags: impl Iterator<Item = (K, V)>,
     name: &str,
@@ -93,7 +94,7 @@ impl CallFacts<'_> {
         self.caller.parameter(name).map(Cow::from)
     }
 
-    /// Tags that a write brings.
+    /// The tags that a write sets.
     fn new_tags(&self) -> Vec<(String, String)> {
         if let Some(tags) = self.tags.new {
             let tags = tags.iter();
@@ -125,7 +126,7 @@ impl CallFacts<'_> {
         }
     }
 
-    /// Days until the retention that a write asks for ends.
+    /// Days until the requested retention ends.
     fn retention_days(&self) -> Values<'_> {
         let until = self.header("x-amz-object-lock-retain-until-date")?;
         let until = dates::parse_rfc3339(&until)? / 1_000;
@@ -234,9 +235,9 @@ mod tests {
     use crate::auth::principal::Principal;
     use crate::object::tags::Tagged;
 
-    /// A Deny on one of them must not be passed by with the other.
+    /// A Deny on one spelling must not be bypassed with the other.
     #[test]
-    fn tags_that_differ_in_case_are_all_judged() {
+    fn tags_that_differ_in_case_are_all_evaluated() {
         let pairs = [("Access", "secret"), ("access", "open"), ("other", "x")];
         let pairs = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let tags = Tags::new(Tagged::Object, pairs.to_vec()).unwrap();
@@ -257,9 +258,9 @@ mod tests {
         assert_eq!(facts.get("s3:requestobjecttagkeys").unwrap().len(), 3);
     }
 
-    /// A condition on a key that is forgotten here would be judged as if no request had it.
+    /// A condition on a key that is missing here would be evaluated as if no request had it.
     #[test]
-    fn every_key_that_a_request_can_have_is_answered() {
+    fn every_request_condition_key_has_a_value() {
         let names = [
             "referer",
             "user-agent",

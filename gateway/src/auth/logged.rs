@@ -1,5 +1,5 @@
-//! The buckets of a request: whose its own one is, and which keep an access log. The door says it where it finds them, so that no request
-//! looks it up.
+//! The buckets of a request: which tenant owns its main bucket, and which have an access log.
+//! Authorization records this when it resolves them, so that no extra lookup is needed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,29 +13,30 @@ use crate::object::bucket_logging::BucketLogging;
 /// A bucket with an access log.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LoggedBucket {
-    /// As its tenant calls it.
+    /// The bucket's name within its tenant.
     pub name: String,
     /// Canonical id.
     pub owner: String,
     pub tenant: TenantId,
-    /// The tenant's name, if its bucket names are its own.
+    /// The tenant's name, if it has its own bucket namespace.
     pub own_names: Option<String>,
     pub logging: BucketLogging,
 }
 
-/// The buckets that a request named, in the order in which they were found: its own, and the source of a copy.
+/// The buckets of a request, in the order they were resolved: its main bucket, then the source of a
+/// copy.
 #[derive(Debug, Default)]
 pub struct FoundBuckets {
     count: AtomicUsize,
-    /// Of the first.
+    /// The tenant of the first bucket.
     tenant: OnceLock<TenantId>,
     logged: [OnceLock<Arc<LoggedBucket>>; 2],
-    /// Of other tenants than the first, by the names that the request has for them.
+    /// Buckets of other tenants, keyed by the names used in the request.
     others: Mutex<BTreeMap<String, TenantId>>,
 }
 
 impl FoundBuckets {
-    /// Of calls that the server makes for itself: nobody asks.
+    /// For the server's internal calls, where this information is never read.
     pub fn nobodys() -> FoundBuckets {
         FoundBuckets {
             count: AtomicUsize::new(usize::MAX),
@@ -43,9 +44,9 @@ impl FoundBuckets {
         }
     }
 
-    /// `tenant`: whose the bucket is. `logged`: if it keeps a log.
+    /// `tenant` owns the bucket. `logged` is set if it has an access log.
     pub fn add(&self, name: &str, tenant: TenantId, logged: Option<&Arc<LoggedBucket>>) {
-        // A request finds one bucket after the other.
+        // A request resolves its buckets sequentially.
         let count = self.count.load(Ordering::Relaxed);
         if self.tenant.get().is_some_and(|first| *first != tenant) {
             self.others.lock().insert(name.to_owned(), tenant);
@@ -62,17 +63,17 @@ impl FoundBuckets {
         }
     }
 
-    /// Whether the request got so far.
+    /// Whether the request has not resolved any bucket yet.
     pub fn is_empty(&self) -> bool {
         self.count.load(Ordering::Relaxed) == 0
     }
 
-    /// Whose the request's own bucket is.
+    /// The tenant that owns the request's main bucket.
     pub fn tenant(&self) -> Option<TenantId> {
         self.tenant.get().copied()
     }
 
-    /// Whose this bucket is, of a request that names several.
+    /// The tenant that owns this bucket, for a request that involves several.
     pub fn tenant_of(&self, name: &str) -> Option<TenantId> {
         let other = self.others.lock().get(name).copied();
         other.or_else(|| self.tenant())

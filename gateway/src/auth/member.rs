@@ -1,4 +1,5 @@
-//! A user of the directory with its access key, as both were when a request's key was read; and what they may do.
+//! A directory user and its access key, as of when the request's key was read, and their
+//! permissions.
 //!
 //! ```text
 //!                            in its own tenant                        in another one
@@ -7,7 +8,8 @@
 //!   an ACL (`acl`)           counts as an Allow of the bucket's policy
 //!   the key has a policy     it must allow it, too                    it must allow it, too
 //! ```
-//! Always true: what is in here never changes. When users, keys or policies change, a request gets a new one (`tenancy::identity`).
+//! Always true: these values are immutable. When users, keys or policies change, requests get a new
+//! `Member` (`tenancy::identity`).
 
 use std::sync::Arc;
 
@@ -19,20 +21,20 @@ use super::permit::{Decision, Reason, Target};
 use super::policy::{Policy, Question, Resource, Verdict, Who};
 use super::principal::account_number;
 
-/// See the head of this file.
+/// See the module documentation.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Member {
     /// The user's name, unique in its tenant.
     pub user: Arc<str>,
-    /// What the user may do.
+    /// The user's permissions.
     pub policies: Vec<Attached>,
-    /// What the key may do of that, if not all.
+    /// The key's own policy, if it restricts the user's permissions.
     pub narrowed_by: Option<Arc<Policy>>,
-    /// When the key ends, in ms since 1970.
+    /// When the key expires, in ms since 1970.
     pub expires_ms: Option<u64>,
-    /// Names the secret that the key had. Another one after a rotation.
+    /// Identifies the key's secret. It changes on rotation.
     pub secret: Arc<str>,
-    /// The identity revision at which all this was true.
+    /// The identity revision at which this was read.
     pub revision: u64,
 }
 
@@ -44,7 +46,7 @@ pub struct Attached {
 }
 
 impl Member {
-    /// What the user's policies and its key's say together.
+    /// The combined decision of the user's policies and the key's policy.
     pub fn says(&self, question: &Question<'_>) -> Option<Decision> {
         let narrowed = self.narrowed_by.as_ref();
         match narrowed.map(|policy| policy.says(question)) {
@@ -117,7 +119,7 @@ pub(super) fn decide(
     let other = rules.and_then(|rules| acl::other_owner(rules, tags.acl, action));
     let is_home = caller.tenant == other.map_or(tenant, |other| other.tenant);
     let said = match said {
-        // What belongs to somebody else is not the bucket owner's to give.
+        // The bucket owner cannot grant access to an object with a different owner.
         Verdict::Allow(_) | Verdict::AllowAccount(_) if other.is_some() => Verdict::Nothing,
         said => said,
     };
@@ -210,9 +212,9 @@ mod tests {
         assert!(!may(&reader, PutObject, ABROAD, &allow));
     }
 
-    /// Not even the policy of a bucket gives a key more than its own policy allows.
+    /// Even a bucket policy cannot give a key more than its own policy allows.
     #[test]
-    fn key_has_no_more_than_its_policy() {
+    fn key_is_limited_by_its_own_policy() {
         let writer = user(&["readwrite"], Some("writeonly"));
         assert!(may(
             &writer,
@@ -229,9 +231,10 @@ mod tests {
         assert!(!may(&writer, Action::GetObject, HOME, &rules("Allow")));
     }
 
-    /// As AWS does it: an ACL opens the door of its bucket, and the caller's own tenant must let it go there.
+    /// As in AWS, an ACL grants access on the bucket's side, and the caller's own tenant must also
+    /// allow it.
     #[test]
-    fn an_acl_counts_as_the_other_tenants_word() {
+    fn acl_counts_as_an_allow_from_the_bucket_owner() {
         use Action::{GetObject, ListBucket, PutObject};
         let acl = |grantee| {
             let grant = Grant {

@@ -1,10 +1,10 @@
-//! Who is asking, and what may they do?
+//! Authentication and authorization.
 //!
 //! ```text
 //!   request -> claim (parse the signature) -> authenticate (verify it) -> Principal -> permit (may they do this?)
 //! ```
-//! Always true: on the S3 port a request without a valid signature gets no `Principal`, and without one no call of `ops` can
-//! be made.
+//! Always true: on the S3 port, a request without a valid signature gets no `Principal`, and every
+//! call to `ops` requires one.
 
 pub mod access_key;
 pub mod acl;

@@ -1,8 +1,8 @@
-//! The decision: may a caller do something?
+//! The authorization decision: whether a caller may perform an action.
 //!
 //! Always true:
-//! * an explicit Deny wins, and what nothing allows is denied;
-//! * it depends on nothing but its arguments.
+//! * an explicit Deny wins, and anything not allowed is denied;
+//! * the decision depends only on its arguments.
 
 use std::sync::Arc;
 
@@ -24,10 +24,10 @@ use crate::object::public_access::PublicAccessBlock;
 #[error("Access Denied")]
 pub struct Denied;
 
-/// What an action is done to.
+/// The resource that an action applies to.
 #[derive(Clone, Copy, Debug)]
 pub enum Target<'a> {
-    /// No bucket that exists: listing all of them, making the one of this name.
+    /// No existing bucket: listing all buckets, or creating one with this name.
     Service { bucket: Option<&'a str> },
     Bucket {
         name: &'a str,
@@ -35,24 +35,25 @@ pub enum Target<'a> {
         /// Canonical id.
         owner: &'a str,
         rules: &'a BucketRules,
-        /// Of the object, if it is about one.
+        /// The object key, if the action targets an object.
         key: Option<&'a str>,
     },
 }
 
-/// What a bucket itself says about access.
+/// A bucket's own access settings.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct BucketRules {
     pub policy: Option<Policy>,
-    /// Public access that is blocked. None: nothing is.
+    /// The public access block, if any.
     pub block: Option<PublicAccessBlock>,
     /// None: ACLs were never enabled.
     pub ownership: Option<Ownership>,
-    /// Of the bucket itself, if it grants anything to others than its owner.
+    /// The bucket's ACL, if it grants anything to anyone but its owner.
     pub acl: Option<Acl>,
-    /// Why the bucket's settings cannot be read. Root alone gets in then, to replace or delete what is damaged.
+    /// Why the bucket's settings cannot be read. Only root then has access, to replace or delete
+    /// the damaged settings.
     pub unreadable: Option<String>,
-    /// Decides nothing. It stands here because every request finds these rules.
+    /// Not used for authorization. It is stored here because every request loads these rules.
     pub logged: Option<Arc<LoggedBucket>>,
 }
 
@@ -62,7 +63,7 @@ impl BucketRules {
         self.ownership.is_some_and(Ownership::has_acls)
     }
 
-    /// Whether the bucket's policy is public, and opens nothing to other tenants because of that.
+    /// Whether the bucket's policy is public and, for that reason, grants nothing to other tenants.
     pub(super) fn blocks_public(&self) -> bool {
         let restricts = self
             .block
@@ -71,7 +72,7 @@ impl BucketRules {
     }
 }
 
-/// A decision, and what it rests on.
+/// A decision and its reason.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Decision {
     Allowed(Reason),
@@ -81,7 +82,7 @@ pub enum Decision {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reason {
     Root,
-    /// The caller owns the bucket, or all of its tenant.
+    /// The caller owns the bucket, or administers its tenant.
     Owner,
     /// A statement of the bucket's policy, by its number.
     BucketPolicy(usize),
@@ -91,9 +92,9 @@ pub enum Reason {
     Acl,
     /// The policy of the caller's access key does not allow it.
     KeyPolicy,
-    /// A policy with which the caller's temporary credentials were made does not allow it.
+    /// A session policy of the caller's temporary credentials does not allow it.
     SessionPolicy,
-    /// The bucket's policy allows it to everybody, and its block of public access forbids that.
+    /// The bucket's policy allows it publicly, but its public access block forbids that.
     PublicAccessBlock,
     /// The bucket's policy, or all of its settings, cannot be read.
     Unreadable,
@@ -101,14 +102,15 @@ pub enum Reason {
     Nothing,
 }
 
-/// Calls that a Deny in a bucket's policy does not forbid its owner and root: they must be able to take it back.
+/// Actions that a bucket policy cannot deny to the owner and root, who must be able to undo the
+/// Deny.
 const POLICY_CALLS: [Action; 3] = [
     Action::GetBucketPolicy,
     Action::PutBucketPolicy,
     Action::DeleteBucketPolicy,
 ];
 
-/// What root may do with a bucket whose settings cannot be read.
+/// The actions that root may perform on a bucket whose settings cannot be read.
 const MENDING: [Action; 4] = [
     Action::GetBucketPolicy,
     Action::PutBucketPolicy,
@@ -131,18 +133,18 @@ pub fn permit(
     }
 }
 
-/// Notes of the recording of a request that was refused: the action, and why nobody let it pass.
+/// Names of the notes recorded for a denied request: the action, and the reason for the denial.
 pub const REFUSED_ACTION: &str = "action";
 pub const REFUSED_BECAUSE: &str = "because";
 
-/// For whoever asks later why a request was refused. Its own answer does not say it.
+/// Records why a request was denied, for later diagnosis. The response does not include the reason.
 pub fn note_refusal(action: Action, reason: &Reason) {
     steps::note(REFUSED_ACTION, || action.name().to_owned());
     steps::note(REFUSED_BECAUSE, || reason.of_refusal());
 }
 
 impl Reason {
-    /// Without what stands in the policy of a bucket: that is for those who may read it.
+    /// Omits the contents of the bucket's policy, which only those who may read it should see.
     fn of_refusal(&self) -> String {
         let words = match self {
             Reason::UserPolicy(name, number) => {
@@ -154,10 +156,10 @@ impl Reason {
             Reason::BucketPolicy(_) => "a statement of the bucket's policy denies it",
             Reason::KeyPolicy => "the policy of the access key itself does not allow it",
             Reason::SessionPolicy => {
-                "a policy with which the temporary credentials were made does not allow it"
+                "a session policy of the temporary credentials does not allow it"
             }
             Reason::PublicAccessBlock => {
-                "the bucket's PublicAccessBlock forbids what its policy allows to everybody"
+                "the bucket's PublicAccessBlock forbids the public access that its policy allows"
             }
             Reason::Unreadable => "the settings of the bucket cannot be read",
             Reason::Root | Reason::Owner | Reason::Acl | Reason::Nothing => "no policy allows it",
@@ -172,7 +174,7 @@ pub fn decide(
     target: &Target<'_>,
     tags: SaidTags<'_>,
 ) -> Decision {
-    // First of all: nothing that is decided below may give a session more than its own policies do.
+    // Check this first: nothing below may give a session more than its own policies allow.
     if let Some(session) = &caller.session
         && !session.allows(caller, action, target, tags)
     {
@@ -193,7 +195,8 @@ pub fn decide(
         Target::Service { .. } if caller.role == Role::Nobody => {
             return Decision::Denied(Reason::Nothing);
         }
-        // Users of the config file have their buckets, and nothing of the server.
+        // Users from the config file have access to their buckets, but not to server
+        // administration.
         Target::Service { .. }
             if caller.role != Role::Root && !action.name().starts_with("s3:") =>
         {
@@ -221,7 +224,7 @@ pub fn decide(
     let of_acl = || match acl::granted(rules, tags.acl, caller, action) {
         Granted::Nothing => Decision::Denied(Reason::Nothing),
         _ if is_blocked() => Decision::Denied(Reason::PublicAccessBlock),
-        // Users of the config file stand for their whole account.
+        // A user from the config file represents its whole account.
         Granted::ToTenant | Granted::ToCaller => Decision::Allowed(Reason::Acl),
     };
     let Some(policy) = &rules.policy else {
@@ -260,7 +263,7 @@ pub fn decide(
     match (said, own) {
         (Verdict::Deny(statement), _) => Decision::Denied(Reason::BucketPolicy(statement)),
         (_, Some(reason)) => Decision::Allowed(reason),
-        // What belongs to somebody else is not the bucket owner's to give.
+        // The bucket owner cannot grant access to an object with a different owner.
         (Verdict::Allow(_) | Verdict::AllowAccount(_), None) if other.is_some() => of_acl(),
         (Verdict::Allow(_) | Verdict::AllowAccount(_), None) if is_blocked() => {
             Decision::Denied(Reason::PublicAccessBlock)
@@ -291,7 +294,7 @@ mod tests {
         }
     }
 
-    /// Of alice's bucket at home.
+    /// The decision for alice's bucket in the `HOME` tenant.
     fn decided(who: &Principal, action: Action, rules: &BucketRules) -> Decision {
         let target = Target::Bucket {
             name: "bucket",
@@ -318,7 +321,7 @@ mod tests {
 
     /// Users of one tenant cannot use each other's buckets.
     #[test]
-    fn without_a_policy_everybody_ends_at_its_own() {
+    fn without_a_policy_callers_access_only_their_own_buckets() {
         let none = BucketRules::default();
         for (who, expected) in [
             (Principal::root("k"), true),
@@ -334,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_opens_what_it_names_and_nothing_more() {
+    fn policy_allows_only_what_it_lists() {
         let public = rules(
             r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":"*",
             "Action":"s3:GetObject","Resource":"arn:aws:s3:::bucket/*"}]}"#,
@@ -354,9 +357,9 @@ mod tests {
         assert!(may(&alice(), Action::GetObject, &blocked));
     }
 
-    /// An owner who writes a Deny for everybody must be able to take it back.
+    /// An owner who denies access to everyone must be able to undo that.
     #[test]
-    fn a_deny_binds_root_and_owner_but_not_in_the_calls_on_the_policy() {
+    fn deny_applies_to_root_and_owner_except_for_policy_calls() {
         let shut = rules(
             r#"{"Version":"2012-10-17","Statement":[{"Effect":"Deny","Principal":"*",
             "Action":"s3:*","Resource":["arn:aws:s3:::bucket","arn:aws:s3:::bucket/*"]}]}"#,
@@ -372,9 +375,9 @@ mod tests {
         assert!(!may(&bob, Action::PutBucketPolicy, &shut));
     }
 
-    /// It might deny anything. Somebody must be able to replace it all the same.
+    /// An unreadable policy might deny anything, but it must still be replaceable.
     #[test]
-    fn a_policy_that_cannot_be_read_lets_root_in_to_mend_it_and_nobody_else() {
+    fn unreadable_policy_allows_only_root_and_only_to_repair_it() {
         let damaged = BucketRules {
             unreadable: Some("broken".into()),
             ..BucketRules::default()
@@ -387,9 +390,10 @@ mod tests {
         assert!(!may(&root, Action::GetObject, &damaged));
     }
 
-    /// In a bucket where writers own their objects, the bucket's owner reads those of others only if they let it.
+    /// Where writers own their objects, the bucket's owner can read other users' objects only with
+    /// their permission.
     #[test]
-    fn an_object_is_its_writers() {
+    fn object_belongs_to_its_writer() {
         let public = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":"*",
             "Action":["s3:GetObject","s3:DeleteObject"],"Resource":"arn:aws:s3:::bucket/*"}]}"#;
         let mut rules = rules(public);

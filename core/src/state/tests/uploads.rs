@@ -1,4 +1,4 @@
-//! Multipart: counters, races of Complete, and how whole uploads go.
+//! Multipart uploads: part counters, races with Complete, and freeing whole uploads.
 
 use minikv_proto::entry as wire;
 
@@ -11,7 +11,7 @@ use crate::types::content::Content;
 use crate::types::{Refusal, UploadsItem, UploadsRequest, Versioning};
 
 #[test]
-fn complete_is_repeatable_and_its_rows_never_change_again() {
+fn complete_is_idempotent_and_its_rows_never_change_again() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let id = w.create_upload(b, "big");
@@ -24,7 +24,7 @@ fn complete_is_repeatable_and_its_rows_never_change_again() {
     assert_eq!(
         w.complete(b, "big", id, 99, &[(1, 1)], 1),
         first,
-        "asked again, the same answer"
+        "a repeated Complete returns the same result"
     );
     let object = w.get(b, "big").unwrap();
     assert_eq!(
@@ -63,7 +63,7 @@ fn complete_is_repeatable_and_its_rows_never_change_again() {
 }
 
 #[test]
-fn a_part_that_comes_after_the_plan_makes_complete_try_again() {
+fn part_uploaded_after_planning_makes_complete_retry() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let id = w.create_upload(b, "k");
@@ -78,9 +78,9 @@ fn a_part_that_comes_after_the_plan_makes_complete_try_again() {
     w.check();
 }
 
-/// Quota follows in further entries, and ends where a recount ends.
+/// Later entries update the quota usage until it matches a recount.
 #[test]
-fn a_whole_upload_goes_as_one_item() {
+fn aborted_upload_is_freed_as_one_item() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let id = w.create_upload(b, "k");

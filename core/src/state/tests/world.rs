@@ -1,5 +1,6 @@
-//! One group's state under test. Every entry is applied twice (same bytes?), every change is checked against the rules
-//! that hold for all entries, and the world keeps its own books of payloads and chunks.
+//! One group's state under test. Every entry is applied twice to check determinism, every change is
+//! checked against the invariants of all entries, and the world tracks payloads and chunks
+//! independently.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +41,7 @@ impl View for Rows {
 pub const GROUP: GroupId = GroupId(1);
 pub const NODE: NodeId = NodeId(1);
 pub const TENANT: u64 = 1;
-/// The first entry forms the group: since then its founder is a member.
+/// The index of the entry that forms the group. The founder is a member from this index on.
 const FORMED: u64 = 1;
 
 /// A group with all vshards, one member, one session.
@@ -51,13 +52,13 @@ pub struct World {
     pub index: u64,
     pub now_ms: u64,
     pub digest: u128,
-    /// Bytes that this node holds because of what was applied.
+    /// The data that this node holds as a result of the applied entries.
     payloads: BTreeSet<PayloadId>,
     runs: BTreeSet<StageId>,
     pub facts: BTreeMap<BucketId, row::Facts>,
     /// Whether every entry is applied twice.
     pub twice: bool,
-    /// What was applied, for who keeps it: index, entry, and the digest afterwards.
+    /// If set, records each applied entry: index, entry, and the resulting digest.
     pub log: Option<Vec<(u64, Entry, u128)>>,
 }
 
@@ -105,7 +106,7 @@ impl World {
         let applied = apply(&self.rows, &context, entry).unwrap();
         if self.twice {
             let again = apply(&self.rows, &context, entry).unwrap();
-            assert_eq!(applied, again, "the same entry, another outcome");
+            assert_eq!(applied, again, "the same entry produced a different outcome");
         }
         assert!(
             applied.operations <= MAX_OPERATIONS,
@@ -116,7 +117,7 @@ impl World {
         if matches!(applied.answer, Answer::TryAgain(_)) {
             assert!(
                 applied.changes.is_empty(),
-                "an answer to try again changed something: {:?}",
+                "a retryable result changed the state: {:?}",
                 applied.answer
             );
             assert!(applied.claimed.is_empty());
@@ -140,7 +141,7 @@ impl World {
                 }
                 None => assert!(
                     self.rows.0.remove(key).is_some(),
-                    "deleted what was not there"
+                    "deleted a row that does not exist"
                 ),
             }
         }
@@ -191,9 +192,9 @@ impl World {
         }
     }
 
-    // ---- rules that hold at any time ----
+    // ---- invariants ----
 
-    /// Digest, usage, and what is held against what is named.
+    /// Checks the digest and usage, and that the data held equals the data referenced.
     pub fn check(&self) {
         assert_eq!(
             self.digest,
@@ -206,7 +207,7 @@ impl World {
         assert_eq!(
             counted,
             usage::recount::by_bucket(&self.rows),
-            "usage is not what the rows say"
+            "usage does not match a recount of the rows"
         );
         let mut of_tenant = row::Usage::default();
         for usage in counted.values() {
@@ -232,7 +233,7 @@ impl World {
         assert_eq!(
             read::missing_copies_by_node(&self.rows).unwrap(),
             misses,
-            "who misses how many"
+            "missing copies per node"
         );
 
         let (mut payloads, mut runs) = (BTreeSet::new(), BTreeSet::new());
@@ -249,8 +250,8 @@ impl World {
             read::references_of_vshard(&self.rows, VShard(vshard), &mut tell).unwrap();
         }
         read::references_of_free_list(&self.rows, &mut tell).unwrap();
-        assert_eq!(payloads, self.payloads, "payloads named and held");
-        assert_eq!(runs, self.runs, "chunks named and held");
+        assert_eq!(payloads, self.payloads, "referenced payloads differ from held payloads");
+        assert_eq!(runs, self.runs, "referenced chunks differ from held chunks");
     }
 
     // ---- buckets ----
@@ -451,7 +452,7 @@ impl World {
         }
     }
 
-    /// A part of chunks.
+    /// Uploads a part that is stored as chunks.
     pub fn staged_part(
         &mut self,
         bucket: BucketId,
@@ -548,7 +549,7 @@ impl World {
         }
     }
 
-    /// As a command of a session.
+    /// Applies `body` as a command of a session.
     pub fn command(
         &mut self,
         session: u64,
@@ -604,7 +605,7 @@ pub fn chunks(bucket: BucketId, key: &str, stage: StageId, len: u64) -> Option<w
     entry::staged(&Staged { stage, run, copies })
 }
 
-/// Keys of one vshard: copies among them share their bytes.
+/// Returns keys in the same shard. Copies between them share their data.
 pub fn keys_of_one_vshard(bucket: BucketId, count: usize) -> Vec<String> {
     let same = |key: &String| VShard::of(bucket, key.as_bytes()) == VShard(77);
     (0..)

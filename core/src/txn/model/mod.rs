@@ -1,12 +1,14 @@
 //! A small model checker for transactions. All of them write the same two keys, in two groups, and run on the real state
 //! machines and the real `apply`.
 //!
-//! It tries every order of deliveries. A coordinator may die at any point, a message may be lost or come twice, and somebody
-//! may abort a transaction without waiting for it. After every single step:
-//! * Both keys show the value of the transaction that was committed last, or the value from before. Never a mixture.
-//! * A client that was told "committed" has a committed transaction, and one that was told otherwise has not.
+//! It tries every delivery order. A coordinator may crash at any point, a message may be lost or
+//! duplicated, and another request may abort a transaction without waiting for it. After every
+//! step:
+//! * Both keys show the value of the last committed transaction, or the initial value, never a
+//!   mixture.
+//! * A transaction reported as committed is committed, and one reported otherwise is not.
 //!
-//! When nothing can happen any more, no intent is left, and no client waits for an answer.
+//! Once no more steps are possible, no intent is left and no client is waiting for a response.
 //!
 //! Elsewhere: the search, and the tests (`search`).
 #![allow(clippy::unwrap_used)]
@@ -32,13 +34,13 @@ const GROUPS: [GroupId; 2] = [GroupId(1), GroupId(2)];
 const KEYS: [&str; 2] = ["a", "b"];
 const BUCKET: BucketId = BucketId(1);
 
-/// What may go wrong, and how often.
+/// The faults that may occur, and how many of each.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 struct Faults {
     crashes: u8,
     losses: u8,
     copies: u8,
-    /// Somebody meets an intent and has the transaction aborted at once.
+    /// Another request encounters an intent and aborts the transaction immediately.
     early_aborts: u8,
     /// Aborted transactions that try again.
     retries: u8,
@@ -54,7 +56,7 @@ struct Run {
     sessions: [(u64, u64, BTreeSet<u64>); 2],
 }
 
-/// A message under way.
+/// A message in flight.
 #[derive(Clone)]
 enum Message {
     /// An entry to a group, for a step of a run.
@@ -78,8 +80,9 @@ struct Model {
     faults: Faults,
     /// In the order of their decisions.
     committed: Vec<usize>,
-    /// Answers reach the coordinator at once. The steps that follow may still be delivered at any time. So without crashes and
-    /// losses only the order of answers to one coordinator is not tried.
+    /// Responses reach the coordinator immediately, but the steps that follow may still be
+    /// delivered at any time. Without crashes and losses, this omits only the ordering of responses
+    /// to one coordinator.
     answers_at_once: bool,
 }
 
@@ -130,7 +133,7 @@ impl Model {
         self.send(self.runs.len() - 1, steps);
     }
 
-    // ---- what the driver does ----
+    // ---- the driver ----
 
     fn send(&mut self, run: usize, steps: Vec<Step>) {
         for step in steps {
@@ -152,7 +155,8 @@ impl Model {
             };
             if counts {
                 let (session, next, open) = &mut self.runs[run].sessions[group];
-                // The sequence of `pending` is the transaction's name, so it stays the same when that is proposed again.
+                // The sequence of `pending` identifies the transaction, so it stays the same when
+                // `pending` is proposed again.
                 let sequence = if step == Step::Begin {
                     1
                 } else {
@@ -274,7 +278,8 @@ impl Model {
                     Step::Finish(of, _) => Some(Event::Finished(of)),
                     Step::Drop | Step::Resolve(..) => None,
                 };
-                // An answer to try again leaves its sequence open: the same step is delivered again under it.
+                // A retryable result leaves its sequence open, and the same step is redelivered
+                // under it.
                 if let (Some(command), Answer::Done(_) | Answer::Refused(_)) =
                     (entry.command, &answer)
                 {
@@ -333,7 +338,7 @@ impl Model {
         found.map(|record| record.state)
     }
 
-    /// Somebody meets an intent of this transaction in `group`.
+    /// Another request encounters an intent of this transaction in `group`.
     fn recover(&mut self, group: usize, txn: &TxnRef, may_wait: bool) {
         let there = read::prepared(&self.groups[group].rows, txn.id)
             .unwrap()
@@ -361,7 +366,7 @@ impl Model {
         self.groups[group].done(Body::Finish(finish));
     }
 
-    // ---- everything that may happen next ----
+    // ---- possible next steps ----
 
     fn choices(&self) -> Vec<Choice> {
         let mut choices = Vec::new();
@@ -398,7 +403,7 @@ impl Model {
                     self.record(part.txn.id),
                     Some(TxnState::Committed | TxnState::Aborted)
                 );
-                // Somebody who waits for the decision acts only when nobody else can.
+                // A request that waits for the decision acts only when nothing else can.
                 let others_are_done = self.messages.is_empty();
                 if decided || others_are_done || self.faults.early_aborts > 0 {
                     choices.push(Choice::Recover(group, run));
@@ -435,7 +440,7 @@ impl Model {
             Choice::Crash(run) => {
                 self.faults.crashes -= 1;
                 self.runs[run].coordinator = None;
-                // What it sent may still arrive. Answers to it are lost.
+                // Its messages may still arrive, but responses to it are lost.
                 self.messages.retain(
                     |message| !matches!(message, Message::Event { run: to, .. } if *to == run),
                 );
@@ -454,7 +459,7 @@ impl Model {
         }
     }
 
-    // ---- what must hold ----
+    // ---- invariants ----
 
     fn shown(&self, group: usize) -> String {
         let mut known = Decisions::new();
@@ -472,7 +477,7 @@ impl Model {
                 Lookup::Known(version) => return version.unwrap().new.etag,
                 Lookup::Undecided(txns) => {
                     for txn in txns {
-                        // Without a record a reader would have the abort recorded, and take the old value.
+                        // Without a record, a reader would record an abort and use the old value.
                         known.insert(txn.id, self.record(txn.id).unwrap_or(TxnState::Aborted));
                     }
                 }
@@ -487,7 +492,7 @@ impl Model {
             .map_or("before".to_owned(), |run| format!("t{run}"));
         #[allow(
             clippy::needless_range_loop,
-            reason = "the number names the group, too"
+            reason = "the index also identifies the group"
         )]
         for group in 0..2 {
             assert_eq!(
@@ -504,7 +509,7 @@ impl Model {
                 Some(Outcome::Unknown) | None => {}
                 Some(_) => assert!(
                     !self.committed.contains(&n),
-                    "told otherwise, but committed"
+                    "committed, but reported as not committed"
                 ),
             }
         }
@@ -521,7 +526,7 @@ impl Model {
         for (n, run) in self.runs.iter().enumerate() {
             assert!(
                 run.coordinator.is_none() || run.outcome.is_some(),
-                "transaction {n} waits for ever"
+                "transaction {n} waits forever"
             );
         }
     }

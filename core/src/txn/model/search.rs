@@ -1,4 +1,4 @@
-//! Searches the runs of the model: every order for short ones, random walks for long ones.
+//! Explores runs of the model: exhaustively for short ones, by random walks for long ones.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -6,7 +6,8 @@ use super::{Choice, Faults, Model};
 use crate::state::tests::world::Dice;
 use crate::txn::coordinator::Outcome;
 
-/// Tries every order. Answers the number of different states, and how often each combination of outcomes ended a run.
+/// Tries every order. Returns the number of distinct states, and how many runs ended with each
+/// combination of outcomes.
 fn explore(transactions: usize, faults: Faults) -> (usize, BTreeMap<String, usize>) {
     let mut seen = HashSet::new();
     let mut ends = BTreeMap::new();
@@ -43,7 +44,7 @@ fn name_of(outcome: Option<&Outcome>) -> &'static str {
         Some(Outcome::Committed) => "committed",
         Some(Outcome::Refused(..)) => "refused",
         Some(Outcome::Retry { .. }) => "retry",
-        Some(Outcome::NoRoom(_)) => "no room",
+        Some(Outcome::NoRoom(_)) => "no space",
         Some(Outcome::Unreachable(_)) => "unreachable",
         Some(Outcome::Unknown) => "unknown",
     }
@@ -66,13 +67,13 @@ fn one_transaction_survives_every_single_fault() {
 }
 
 #[test]
-fn two_transactions_that_meet_are_atomic_in_every_order() {
+fn two_conflicting_transactions_are_atomic_in_every_order() {
     let (states, ends) = explore(2, Faults::default());
     println!("{states} states, ends: {ends:?}");
     assert!(ends.contains_key("committed committed"));
     assert!(
         ends.keys().all(|end| end.starts_with("committed")),
-        "the older one always gets through: {ends:?}"
+        "the older transaction must always commit: {ends:?}"
     );
 }
 
@@ -125,7 +126,7 @@ fn two_transactions_survive_every_fault_when_searched_thoroughly() {
 
 /// Longer runs with more faults than an exhaustive search allows: three transactions that try again.
 #[test]
-fn random_walks_with_many_faults_end_whole() {
+fn random_walks_with_many_faults_stay_atomic() {
     let mut committed = 0;
     let walks = if std::env::var_os("MINIKV_MODEL_THOROUGH").is_some() {
         400
@@ -158,7 +159,7 @@ fn random_walks_with_many_faults_end_whole() {
             }
             model.take(choice);
             steps += 1;
-            assert!(steps < 5_000, "no end");
+            assert!(steps < 5_000, "the walk does not terminate");
         }
         model.check_end();
         committed += model.committed.len();

@@ -1,9 +1,11 @@
-//! Verifies the signature of a request: one of Version 4 here, one of Version 2 in `signature_v2`.
+//! Verifies the signature of a request: Version 4 here, Version 2 in `signature_v2`.
 //!
 //! Order of checks: time, scope, key, signature, unsigned headers. Always true:
-//! * there is no way to a `Proof` but through a signature;
-//! * every `x-amz-*` header is signed, except a few without effect: an added header cannot turn a signed PUT into a copy;
-//! * the header that says how the body is verified is signed too, and an unknown value is refused.
+//! * a `Proof` is returned only for a valid signature;
+//! * every `x-amz-*` header is signed, except a few that have no effect, so an added header cannot
+//!   turn a signed PUT into a copy;
+//! * the header that says how the body is verified is also signed, and an unknown value is
+//!   rejected.
 
 use std::sync::Arc;
 
@@ -58,7 +60,7 @@ pub enum Payload {
     Unsigned,
     /// Its SHA-256 was signed.
     Sha256([u8; 32]),
-    /// In signed chunks, with a signed trailer or without.
+    /// In signed chunks, with or without a signed trailer.
     SignedChunks {
         /// Starts from the request's signature.
         signer: Box<ChunkSigner>,
@@ -76,7 +78,7 @@ pub struct Proof {
     pub version: Version,
     /// Whether the signature was in the URL.
     pub presigned: bool,
-    /// In seconds since 1970, if the signature says when.
+    /// In seconds since 1970, if the signature includes a time.
     pub signed_at: Option<u64>,
 }
 
@@ -108,10 +110,10 @@ pub enum AuthError {
     Expired { at: u64, now: u64 },
     #[error("The AWS Access Key Id you provided does not exist in our records.")]
     UnknownKey(String),
-    /// The directory does not answer, so nobody knows whether there is such a key.
+    /// The directory is not responding, so the key cannot be looked up.
     #[error("{0}")]
     Unavailable(String),
-    /// Of temporary credentials (STS), or for the HTTP port.
+    /// A token of temporary credentials (STS), or for the HTTP port.
     #[error("The provided token is malformed or otherwise invalid.")]
     Token,
     #[error("The provided token has expired.")]
@@ -142,7 +144,7 @@ pub enum AuthError {
     )]
     PayloadUnsupported(String),
     #[error(
-        "Signature Version 2 has no streaming payloads: send the body as it is, or sign with AWS4-HMAC-SHA256."
+        "Signature Version 2 does not support streaming payloads: send the body without chunked signing, or sign with AWS4-HMAC-SHA256."
     )]
     StreamedV2,
 }
@@ -157,7 +159,8 @@ pub fn authenticate(
     verify(head, None, keys, expected, now)
 }
 
-/// Verifies a request with its whole body. Clients of other services than S3 sign the hash of the body without sending it.
+/// Verifies a request along with its whole body. Clients of services other than S3 sign the body's
+/// hash without sending it.
 pub fn authenticate_with_body(
     head: Head<'_>,
     body: &[u8],
@@ -169,7 +172,7 @@ pub fn authenticate_with_body(
     Ok(verify(head, Some(&hash), keys, expected, now)?.principal)
 }
 
-/// As `authenticate`, for a request whose whole body is here: clients need not send the hash that they signed.
+/// Like `authenticate`, for a fully buffered body. Clients need not send the hash that they signed.
 pub fn authenticate_whole(
     head: Head<'_>,
     body: &[u8],
@@ -186,7 +189,8 @@ pub fn authenticate_whole(
     verify(head, Some(&hash), keys, expected, now)
 }
 
-/// `body_hash`: of the body that was received; without it the request says how its body is verified.
+/// `body_hash` is the hash of the received body. Without it, the request specifies how its body is
+/// verified.
 fn verify(
     head: Head<'_>,
     body_hash: Option<&str>,

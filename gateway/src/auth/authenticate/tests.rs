@@ -114,7 +114,7 @@ fn put() -> Request {
 }
 
 #[test]
-fn what_was_signed_is_let_in() {
+fn signed_request_is_accepted() {
     assert!(put().signed().check_at(NOW).is_ok());
     assert!(
         put()
@@ -126,13 +126,14 @@ fn what_was_signed_is_let_in() {
 }
 
 #[test]
-fn nobody_gets_nowhere() {
+fn unsigned_request_is_rejected_as_anonymous() {
     assert_eq!(put().refusal(), AuthError::Anonymous);
 }
 
-/// Any change after signing is noticed: a header added, altered, doubled or taken away, the method, path or query.
+/// Any change after signing is detected: an added, altered, repeated or removed header, or a
+/// changed method, path or query.
 #[test]
-fn any_change_after_signing_is_refused() {
+fn any_change_after_signing_is_rejected() {
     type Change = fn(&mut Request);
     let changes: [(&str, Change); 12] = [
         ("method", |r| r.method = Method::DELETE),
@@ -183,7 +184,7 @@ fn any_change_after_signing_is_refused() {
 }
 
 #[test]
-fn every_digit_of_the_signature_counts() {
+fn every_digit_of_the_signature_is_checked() {
     let request = put().signed();
     let authorization = request.headers["authorization"]
         .to_str()
@@ -216,7 +217,7 @@ fn clocks_may_differ_by_15_minutes() {
 }
 
 #[test]
-fn a_url_ends_when_it_says_so() {
+fn presigned_url_is_valid_only_within_its_time_window() {
     let request = put().presigned(60, NOW);
     assert!(request.check_at(NOW - MAX_SKEW).is_ok());
     assert!(matches!(
@@ -231,7 +232,7 @@ fn a_url_ends_when_it_says_so() {
 
 /// The expiry is part of what was signed.
 #[test]
-fn the_life_of_a_url_cannot_be_lengthened() {
+fn presigned_url_lifetime_cannot_be_extended() {
     let mut request = put().presigned(60, NOW);
     request.uri = request.uri.replace("X-Amz-Expires=60", "X-Amz-Expires=600");
     assert_eq!(
@@ -241,7 +242,7 @@ fn the_life_of_a_url_cannot_be_lengthened() {
 }
 
 #[test]
-fn the_wrong_region_is_told_the_right_one_and_an_empty_one_is_fine() {
+fn wrong_region_error_names_the_right_one_and_empty_is_accepted() {
     let sign = |region| put().sign_as(Signer { region, ..SIGNER }, EMPTY_SHA256, NOW);
     assert!(sign("").check_at(NOW).is_ok());
     let wrong = sign("eu-west-1").refusal();
@@ -260,12 +261,12 @@ fn the_wrong_region_is_told_the_right_one_and_an_empty_one_is_fine() {
         .refusal();
     assert!(
         matches!(service, AuthError::WrongService { .. }),
-        "a signature for another port is no good here"
+        "a signature for another port must be rejected"
     );
 }
 
 #[test]
-fn keys_must_be_known_and_secrets_right() {
+fn unknown_key_and_wrong_secret_are_rejected() {
     let unknown = put().sign_as(
         Signer {
             access_key: "XX",
@@ -291,7 +292,7 @@ fn keys_must_be_known_and_secrets_right() {
 }
 
 #[test]
-fn every_way_of_signing_a_payload_is_known_or_refused() {
+fn every_payload_signing_mode_is_recognized_or_rejected() {
     let payload = |word: &str| {
         put()
             .sign_as(SIGNER, word, NOW)
@@ -334,7 +335,7 @@ fn every_way_of_signing_a_payload_is_known_or_refused() {
 }
 
 #[test]
-fn headers_that_change_nothing_may_be_added_on_the_way() {
+fn harmless_headers_may_be_added_in_transit() {
     for name in UNSIGNED_ALLOWED {
         assert!(
             put().signed().with(name, "x").check_at(NOW).is_ok(),
@@ -365,7 +366,7 @@ fn values_of_a_repeated_parameter_may_be_signed_as_they_were_sent() {
     assert_eq!(request.check_at(NOW).err(), Some(AuthError::Signature));
 }
 
-/// Clients that sign the path as they send it (`$` or `@` unencoded) are let in, too.
+/// Clients that sign the path as they send it (`$` or `@` unencoded) are also accepted.
 #[test]
 fn a_path_may_be_signed_as_it_was_sent() {
     let mut request = Request::new(Method::GET, "/bucket/a$b@c").signed();

@@ -28,7 +28,7 @@ fn read_query(query: &str) -> Result<Option<Claim>, ClaimError> {
 }
 
 #[test]
-fn a_good_header_is_read() {
+fn valid_header_is_parsed() {
     let claim = read(&header(&good()), &[]).unwrap().unwrap();
     assert_eq!(
         (claim.access_key.as_str(), claim.scope.region.as_str()),
@@ -42,12 +42,12 @@ fn a_good_header_is_read() {
     assert_eq!(
         read(&header(&compact), &[]).unwrap().unwrap(),
         claim,
-        "minio-go leaves the spaces out or not"
+        "minio-go may omit the spaces"
     );
 }
 
 #[test]
-fn the_date_header_serves_when_there_is_no_amz_date() {
+fn date_header_is_used_when_x_amz_date_is_missing() {
     let mut headers = header(&good());
     headers.remove("x-amz-date");
     assert_eq!(read(&headers, &[]), Err(ClaimError::NoDate));
@@ -62,7 +62,7 @@ fn the_date_header_serves_when_there_is_no_amz_date() {
 }
 
 #[test]
-fn a_malformed_header_is_refused() {
+fn malformed_header_is_rejected() {
     for (from, to) in [
         ("AK/", "/"),
         ("/s3/", "/"),
@@ -91,7 +91,7 @@ fn a_malformed_header_is_refused() {
 
 /// CVE-2026-41145 took the signature from the header and the identity from the query.
 #[test]
-fn credentials_in_two_places_are_refused() {
+fn credentials_in_both_header_and_query_are_rejected() {
     for query in [
         good_query().as_str(),
         "x-amz-credential=a",
@@ -114,9 +114,9 @@ fn credentials_in_two_places_are_refused() {
     assert!(matches!(read(&twice, &[]), Err(ClaimError::Header(_))));
 }
 
-/// The administration port takes no other version.
+/// The admin port accepts only Version 4.
 #[test]
-fn signature_version_2_is_refused_by_name() {
+fn signature_version_2_is_rejected_with_a_specific_error() {
     assert_eq!(
         read(&header("AWS AK:c2lnbmF0dXJl"), &[]),
         Err(ClaimError::SignatureV2)
@@ -129,7 +129,7 @@ fn signature_version_2_is_refused_by_name() {
 
 /// Proxies and templates send an `Authorization` header without a value.
 #[test]
-fn an_empty_authorization_header_is_none() {
+fn empty_authorization_header_is_ignored() {
     for empty in ["", " "] {
         let mut headers = header("x");
         headers.insert(AUTHORIZATION, HeaderValue::from_static(empty));
@@ -139,9 +139,9 @@ fn an_empty_authorization_header_is_none() {
     }
 }
 
-/// An empty `x-amz-date` leaves it to `Date`.
+/// An empty `x-amz-date` falls back to `Date`.
 #[test]
-fn an_empty_date_is_none() {
+fn empty_amz_date_is_ignored() {
     let mut headers = header(&good());
     headers.insert("x-amz-date", HeaderValue::from_static(""));
     assert_eq!(read(&headers, &[]), Err(ClaimError::NoDate));
@@ -151,7 +151,7 @@ fn an_empty_date_is_none() {
 }
 
 #[test]
-fn a_presigned_url_lives_at_most_seven_days() {
+fn presigned_url_lasts_at_most_seven_days() {
     assert_eq!(
         read_query(&good_query()).unwrap().unwrap().expires,
         Some(MAX_EXPIRES)
@@ -170,7 +170,7 @@ fn canonical_encode(text: &str) -> String {
 }
 
 #[test]
-fn a_presigned_url_with_a_part_missing_or_twice_is_refused() {
+fn presigned_url_with_a_missing_or_repeated_part_is_rejected() {
     let whole = good_query();
     let pairs: Vec<&str> = whole.split('&').collect();
     for at in 0..pairs.len() {
@@ -193,6 +193,6 @@ fn a_presigned_url_with_a_part_missing_or_twice_is_refused() {
 }
 
 #[test]
-fn a_request_without_any_of_it_is_anonymous() {
+fn request_without_credentials_is_anonymous() {
     assert_eq!(read_query("list-type=2"), Ok(None));
 }
