@@ -1,7 +1,8 @@
-//! Bugs planted on purpose, to see whether the suite notices them.
+//! Deliberately planted bugs, to check that the test suite catches them.
 //!
-//! With the feature `planted`, the environment variable `MINIKV_PLANT` switches one of them on by name, in any test; so does
-//! `simulate --plant BUG` of minikv-tests. Without the feature none is compiled. The server refuses to be built with it.
+//! With the feature `planted`, the environment variable `MINIKV_PLANT` enables the named bug in any
+//! test; so does `simulate --plant BUG` of minikv-tests. Without the feature, no bug is compiled
+//! in. Building the server with the feature fails.
 //!
 //! Elsewhere: the list of bugs, with what each breaks and which test catches it (`tests/src/planted.rs`, `simulate --planted`).
 
@@ -11,7 +12,7 @@ pub const VARIABLE: &str = "MINIKV_PLANT";
 /// Whether this build has planted bugs in it.
 pub const PLANTED: bool = cfg!(feature = "planted");
 
-/// A place where a bug can be switched on: one line, beside the rule that it breaks.
+/// Marks where a bug can be enabled: one line, next to the rule that it breaks.
 ///
 /// ```text
 ///   planted!("vote-not-fsynced" => return Ok(()));                    an extra statement
@@ -34,7 +35,7 @@ macro_rules! planted {
     };
 }
 
-/// Without the feature nothing is left of the bug.
+/// Without the feature, the bug compiles to nothing.
 #[cfg(not(feature = "planted"))]
 #[macro_export]
 #[doc(hidden)]
@@ -51,7 +52,7 @@ mod switch {
 
     static ON: OnceLock<Option<String>> = OnceLock::new();
 
-    /// Switches one bug on for the rest of the process. False: it is too late to choose.
+    /// Enables one bug for the rest of the process. Returns false if it is too late to choose.
     pub fn plant(name: &str) -> bool {
         ON.set(Some(name.to_owned())).is_ok()
     }

@@ -1,5 +1,5 @@
-//! Copies of a group on several simulated nodes: what it costs to find and repair what one of them lacks, and snapshots that
-//! leave nothing behind.
+//! Replicas of a group on several simulated nodes: the cost of finding and repairing missing
+//! copies, and cleanup after snapshots.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
@@ -25,7 +25,7 @@ use crate::replica::snapshot_receiver;
 use crate::store::search::Completeness;
 
 const GROUP: GroupId = GroupId(1);
-/// Of entries that only one node has.
+/// The term of entries that only one node has.
 const LOST_TERM: u64 = 5;
 
 fn options() -> NodeOptions {
@@ -98,8 +98,8 @@ fn items(node: &Node) -> BTreeSet<Item> {
         .collect()
 }
 
-/// Loses all bytes of `count` objects of one vshard on one node, and returns how many rows were read until they were back. Meanwhile a
-/// leader asks all the time whether that copy is complete.
+/// Drops the data of `count` objects of one shard on one node, and returns how many rows were read
+/// to repair them. Meanwhile, a leader keeps polling whether that replica is complete.
 async fn rows_read_to_repair(count: usize) -> u64 {
     let nodes = three_nodes(count as u64).await;
     let kv = nodes[0].kv();
@@ -120,7 +120,7 @@ async fn rows_read_to_repair(count: usize) -> u64 {
     })
     .await;
     let (group, all) = (group(node), items(node));
-    // The search of its start is over.
+    // Wait for the search at startup to finish.
     clock::sleep(Duration::from_secs(10)).await;
 
     all.iter()
@@ -138,8 +138,8 @@ async fn rows_read_to_repair(count: usize) -> u64 {
     read
 }
 
-/// A node whose disk lost many objects is repaired in a time that grows with their number, not with its square. The same search tells a
-/// leader whether a learner has everything, however often it asks.
+/// Repair time grows linearly, not quadratically, with the number of lost objects. The same search
+/// tells a leader whether a learner is complete, however often the leader polls.
 #[test]
 fn twice_as_many_missing_objects_cost_about_twice_the_reads() {
     let read = |count| run(1, async move { rows_read_to_repair(count).await });
@@ -150,9 +150,10 @@ fn twice_as_many_missing_objects_cost_about_twice_the_reads() {
     );
 }
 
-/// A leader of an earlier term offers a snapshot, and it is refused. Its files do not stay until the next one.
+/// A snapshot from a leader of an earlier term is rejected. Its files are removed without waiting
+/// for the next snapshot.
 #[test]
-fn a_refused_snapshot_leaves_nothing_on_the_disk() {
+fn rejected_snapshot_leaves_no_files() {
     run(2, async {
         let nodes = three_nodes(2).await;
         let kv = nodes[0].kv();
@@ -161,7 +162,7 @@ fn a_refused_snapshot_leaves_nothing_on_the_disk() {
         let leader = nodes
             .iter()
             .position(|node| group(node).leads())
-            .expect("somebody leads");
+            .expect("the group has a leader");
         nodes[leader].checkpoint_now().await.unwrap();
         let offered = group(&nodes[leader]).replica.outgoing_snapshot();
         let old_vote = peer::RaftVote {
@@ -197,8 +198,8 @@ fn a_refused_snapshot_leaves_nothing_on_the_disk() {
     });
 }
 
-/// A member has entries in its log that it has not applied, and a snapshot of its leader skips them. They are not found again by a later
-/// start: nothing would ever drop their payloads, and their room would never be free.
+/// A snapshot from the leader skips entries that a replica has logged but not applied. A restart
+/// must not index their payloads again: nothing would ever drop them, so their space would leak.
 #[test]
 fn payloads_of_entries_that_a_snapshot_skipped_are_not_kept() {
     let behind_disk = disk(4);
@@ -226,7 +227,7 @@ fn payloads_of_entries_that_a_snapshot_skipped_are_not_kept() {
         let ack = || Box::new(|done: Result<(), _>| done.unwrap());
         let append = |group, indexes: std::ops::RangeInclusive<u64>| {
             let entry = |index| LogEntry {
-                // Of a leader that the others did not follow.
+                // From a leader that the other nodes did not follow.
                 id: LogId {
                     term: LOST_TERM,
                     node: 9,
@@ -239,7 +240,7 @@ fn payloads_of_entries_that_a_snapshot_skipped_are_not_kept() {
             let entries: Vec<LogEntry> = indexes.map(entry).collect();
             node.log.append(group, entries, ack()).unwrap();
         };
-        // An entry of another group that is not applied: the next start reads the log from there on.
+        // An unapplied entry of another group makes the next start replay the log from here.
         let last = node.log.log_state(GroupId::DIRECTORY).last.unwrap().index;
         append(GroupId::DIRECTORY, last + 1..=last + 1);
         let first = node.log.log_state(GROUP).last.unwrap().index + 1;

@@ -1,11 +1,12 @@
-//! That this node takes part in nothing any more, and why: its disk is an old copy, or the node was removed.
+//! Records why this node has stopped participating in the cluster: its disk is an old copy, or the
+//! node was removed.
 //!
-//! Always true: the first reason stays, for as long as the process runs.
+//! Always true: the first reason is kept for the life of the process.
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Empty as long as the node takes part.
+/// Empty while the node participates.
 #[derive(Default)]
 pub(super) struct Exclusion {
     reason: Mutex<Option<String>>,
@@ -26,7 +27,7 @@ impl Exclusion {
         self.reason.lock().clone()
     }
 
-    /// Resolves once the node is excluded. For one waiting task.
+    /// Resolves once the node is excluded. Supports only one waiting task.
     pub(super) async fn wait(&self) -> String {
         loop {
             if let Some(reason) = self.reason() {

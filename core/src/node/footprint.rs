@@ -1,10 +1,14 @@
-//! What a start puts on the disk before there is a store, and how it is removed if the start is refused.
+//! Tracks the files that startup creates before a store exists, and removes them if startup is
+//! rejected.
 //!
 //! Always true:
-//! * only what this start made is removed. A directory that held a store before loses nothing but a new `lock`;
-//! * whether a directory is new is decided under its lock, because another process may just have made a store there;
-//! * the identity goes first. After a crash in between, the next start refuses the rest instead of opening half a store;
-//! * nothing is removed once peers know the node: they remember this start, and its vote may count.
+//! * only files created by this start are removed. A directory that already held a store loses at
+//!   most a new `lock`;
+//! * whether a directory is new is decided under its lock, because another process may have just
+//!   created a store there;
+//! * the identity is removed first. After a crash during cleanup, the next start rejects the
+//!   remains instead of opening a partial store;
+//! * nothing is removed once peers know the node: they remember this boot, and its vote may count.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,14 +21,15 @@ use crate::env::disk::{DirLock, Disk, Open};
 
 pub(super) const LOCK: &str = "lock";
 
-/// All that the core makes in a data directory. A small file may have a twin and a draft: `boot`, `boot.twin`, `boot.new`.
+/// Everything that the core creates in a data directory. A small file may have a mirror copy and a
+/// temporary file: `boot`, `boot.twin`, `boot.new`.
 const NAMES: [&str; 10] = [
     "identity", "boot", "boots", "hosted", "log", "places", "groups", "incoming", "sled", "rocksdb",
 ];
 
 pub(super) struct Footprint {
     dir: PathBuf,
-    /// Directories that this start makes, the innermost first.
+    /// Directories that this start creates, innermost first.
     made: Vec<PathBuf>,
     had_lock: bool,
     /// Everything in the directory comes from this start.
@@ -32,7 +37,7 @@ pub(super) struct Footprint {
 }
 
 impl Footprint {
-    /// Looks at the disk before the start changes anything.
+    /// Inspects the disk before startup changes anything.
     pub(super) fn before(disk: &dyn Disk, dir: &Path) -> Footprint {
         let missing = |path: &&Path| !path.as_os_str().is_empty() && is_missing(disk, path);
         Footprint {
@@ -47,7 +52,7 @@ impl Footprint {
         }
     }
 
-    /// The directory is locked. Returns whether a store is still to be made there.
+    /// Call once the directory is locked. Returns whether a store still has to be created there.
     pub(super) fn locked(&mut self, disk: &dyn Disk) -> Result<bool, StartError> {
         let entries = disk.list(&self.dir);
         let entries = entries.map_err(StartError::io("list", &self.dir))?;
@@ -60,7 +65,8 @@ impl Footprint {
         Ok(self.is_new)
     }
 
-    /// Whether there was no store, so that a refused start may remove everything that the core made.
+    /// Whether there was no store, in which case a rejected start may remove everything that the
+    /// core created.
     pub(super) fn is_new(&self) -> bool {
         self.is_new
     }
@@ -70,14 +76,14 @@ impl Footprint {
         self.is_new = false;
     }
 
-    /// Removes what the refused start made. Nothing else may write to the directory any more. `lock`: of the directory, if the start
-    /// got it.
+    /// Removes the files that the rejected start created. Nothing else may still be writing to the
+    /// directory. `lock` is the directory lock, if it was acquired.
     pub(super) async fn remove(self, disk: &dyn Disk, lock: Option<Box<dyn DirLock>>) {
         if let Err(error) = self.try_remove(disk, lock.is_some()).await {
             let dir = self.dir.display();
-            tracing::warn!(%error, "the refused start left files in {dir}");
+            tracing::warn!(%error, "could not remove the files that the failed start created in {dir}");
         }
-        // Only now, so that no other start finds half of it.
+        // Unlock last, so that no other start sees a partial store.
         drop(lock);
     }
 
@@ -96,9 +102,9 @@ impl Footprint {
         for made in &self.made {
             match disk.list(made) {
                 Ok(entries) if entries.is_empty() => disk.remove(made)?,
-                // Somebody else uses it by now.
+                // Something else is using it now.
                 Ok(_) => break,
-                // The start did not come so far.
+                // Startup failed before creating it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
@@ -106,7 +112,7 @@ impl Footprint {
         Ok(())
     }
 
-    /// Removes a file or directory, with its twin and draft.
+    /// Removes a file or directory, with its mirror copy and temporary file.
     fn remove_named(&self, disk: &dyn Disk, name: &str) -> io::Result<()> {
         for entry in disk.list(&self.dir)? {
             let found = entry.path.file_name().and_then(|found| found.to_str());
@@ -122,7 +128,7 @@ impl Footprint {
     }
 }
 
-/// What cannot be looked at counts as there, and is never removed.
+/// A path that cannot be inspected is treated as present, so it is never removed.
 fn is_missing(disk: &dyn Disk, path: &Path) -> bool {
     let opened = disk.open(path, Open::Read);
     opened.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)

@@ -1,4 +1,4 @@
-//! Another program fills the disk while writes are on their way to it.
+//! Another program fills the disk while writes are in flight.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -32,7 +32,7 @@ fn fill(disk: &SimDisk) {
 }
 
 #[test]
-fn uploads_are_told_that_the_disk_is_full() {
+fn uploads_fail_with_a_disk_full_error() {
     run(1, async {
         let disk = sim_tests::disk(1);
         let node = start(&disk).await;
@@ -50,7 +50,7 @@ fn uploads_are_told_that_the_disk_is_full() {
             stage.finish().await.map(drop)
         });
         let answers = clock::timeout(Duration::from_secs(1), join_all(uploads)).await;
-        let answers = answers.expect("they wait for room");
+        let answers = answers.expect("uploads must not wait for free space");
         let refused: Vec<_> = answers.into_iter().filter_map(Result::err).collect();
         assert!(refused.len() >= 30, "{refused:?}");
         let is_full = |error: &KvError| matches!(error, KvError::NoRoom(_));
@@ -65,7 +65,7 @@ fn uploads_are_told_that_the_disk_is_full() {
 }
 
 #[test]
-fn a_node_stops_while_its_entries_wait_for_room() {
+fn node_shuts_down_while_entries_wait_for_free_space() {
     run(2, async {
         let disk = sim_tests::disk(2);
         let node = start(&disk).await;
@@ -87,7 +87,7 @@ fn a_node_stops_while_its_entries_wait_for_room() {
         let log = Arc::clone(&node.log);
         let stopped = node.shutdown(Duration::from_secs(5));
         let stopped = clock::timeout(Duration::from_secs(10), stopped).await;
-        stopped.expect("it waits for room");
+        stopped.expect("shutdown must not wait for free space");
         assert!(log.has_failed(), "no entry waited");
         let answers = join_all(writes).await.into_iter();
         let acknowledged: Vec<String> = answers.flat_map(Result::unwrap).collect();
@@ -121,7 +121,7 @@ fn keep_full(disk: &SimDisk) -> task::JoinHandle<()> {
 }
 
 #[test]
-fn a_node_restarts_and_deletes_while_another_program_takes_every_freed_byte() {
+fn node_restarts_and_deletes_while_another_program_keeps_the_disk_full() {
     run(3, async {
         let mut disk = sim_tests::disk(3);
         let node = start(&disk).await;
@@ -149,7 +149,8 @@ fn a_node_restarts_and_deletes_while_another_program_takes_every_freed_byte() {
             deleted.await.unwrap();
             assert_eq!(keys(&kv, &bucket).await.len(), 8 - number);
             assert_eq!(get(&kv, &bucket, "8").await, "kept");
-            // It loses its loan to the other program, so it may fail.
+            // The other program takes the reserved space that the checkpoint borrows, so it may
+            // fail.
             let _ = node.checkpoint_now().await;
             if number % 2 == 0 {
                 node.shutdown(Duration::from_secs(5)).await;
@@ -163,7 +164,7 @@ fn a_node_restarts_and_deletes_while_another_program_takes_every_freed_byte() {
 }
 
 #[test]
-fn checkpoints_and_a_stop_on_a_full_disk_keep_most_of_the_ballast() {
+fn checkpoint_and_shutdown_on_a_full_disk_keep_most_reserved_space() {
     run(4, async {
         let disk = sim_tests::disk(4);
         let node = start(&disk).await;

@@ -1,17 +1,21 @@
-//! Gateways: processes that serve clients and hold nothing. They ask the nodes for everything.
+//! Gateways: processes that serve clients and store nothing. They forward all requests to the
+//! nodes.
 //!
 //! ```text
-//!   gateway ── Greet, to every node, every second ──> it is there, and reads this cluster version
-//!           <── the node's run, addresses, all gateways; or: stop, for this reason
-//!           ── what the requests of its clients need ──> any node
+//!   gateway ── Greet, to every node, every second ──> it is online, and supports this cluster version
+//!           <── the node's boot, addresses, all gateways; or: stop, for this reason
+//!           ── RPCs for client requests ──> any node
 //! ```
 //! Always true:
-//! * a gateway has no vote, no member of a group and no row in the directory. Nodes know it in memory only, for as long as it greets;
-//! * a node answers it what requests of clients need, and nothing else: no question of Raft or about membership, no entry that
-//!   changes nodes, placements or credentials, and no secret but the key ring. Nodes ask it nothing, so no answer of it is taken;
-//! * whoever joined with a token that was revoked, or cannot read what the cluster writes, is answered nothing and told to stop.
+//! * a gateway has no vote, no replica and no row in the directory. Nodes track it only in memory,
+//!   while it sends greetings;
+//! * a node serves it only the RPCs that client requests need: no Raft or membership RPC, no entry
+//!   that changes nodes, placements or credentials, and no secret except the key ring. Nodes send
+//!   it no requests, so they never rely on a response from it;
+//! * a gateway that joined with a revoked token, or cannot read the cluster's format, is not served
+//!   and is told to stop.
 //!
-//! Elsewhere: who gets a certificate as a gateway, and the list of tokens (the server).
+//! Elsewhere: issuing gateway certificates, and the list of tokens (the server).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,61 +36,61 @@ use crate::state::entry::{self, Body};
 const GREET_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// A gateway that was silent for so long is not there any more.
+/// A gateway that has been silent for this long is considered offline.
 const PRESENT_FOR: Duration = Duration::from_secs(5);
-/// After that nothing of it can still be on its way.
+/// After this long, none of its messages can still be in flight.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 
-/// A gateway that is there.
+/// A gateway that is online.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Gateway {
     pub id: u64,
-    /// `HOST:PORT` at which clients reach it, as far as it knows.
+    /// The `HOST:PORT` that it advertises for clients.
     pub address: String,
-    /// Number of the token that let it in.
+    /// The number of the token that it joined with.
     pub token: u32,
-    /// The newest cluster version that it reads.
+    /// The newest cluster version that it supports.
     pub reads: ClusterVersion,
 }
 
-/// The tokens for gateways of this cluster, by number.
+/// The cluster's gateway tokens, by number.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct GatewayTokens {
     pub valid: BTreeSet<u32>,
-    /// Of the next token. Lower ones that are not valid were revoked.
+    /// The number of the next token. Lower numbers that are not valid were revoked.
     pub next: u32,
 }
 
 impl GatewayTokens {
-    /// Every number is lower.
+    /// Exclusive upper bound for token numbers.
     pub const MAX: u32 = NodeId::MAX_GATEWAY_TOKENS;
 }
 
-/// Why a gateway is not answered.
+/// Why a node does not serve a gateway.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum NotServed {
-    /// It may be a moment later.
-    #[error("this node does not know that gateway yet")]
+    /// A retry may succeed shortly.
+    #[error("this node does not know the gateway yet")]
     NotKnownYet,
     #[error(
-        "the token with which this gateway joined was revoked; `minikv cluster token --role gateway` on a node prints a new one"
+        "the token that this gateway joined with was revoked; run `minikv cluster token --role gateway` on a node to create a new one"
     )]
     Revoked,
     #[error(
-        "this gateway reads cluster version {reads}, and the cluster has {needed}; start the minikv that its nodes run"
+        "this gateway supports cluster version {reads}, but the cluster is at version {needed}; run the same minikv release as the nodes"
     )]
     TooOld {
         reads: ClusterVersion,
         needed: ClusterVersion,
     },
-    #[error("a gateway may not ask for this; ask a node")]
+    #[error("this request is not allowed from a gateway; send it to a node")]
     NotForClients,
 }
 
-/// What this node knows of gateways. On a gateway: what nodes told it.
+/// The gateways known to this node. On a gateway: those that nodes have reported.
 #[derive(Default)]
 pub(crate) struct Gateways {
-    /// What this gateway says of itself. `None`: this is a node.
+    /// This gateway's own greeting. `None` on a node.
     own: Option<peer::Greet>,
     /// `None`: not read yet.
     tokens: RwLock<Option<GatewayTokens>>,
@@ -110,7 +114,7 @@ impl Gateways {
         self.own.clone()
     }
 
-    /// Those that are there.
+    /// The gateways that are online.
     pub(crate) fn present(&self) -> Vec<Gateway> {
         let heard = self.heard.lock();
         let present = heard
@@ -137,12 +141,12 @@ impl Gateways {
             true if reads < needed => Err(NotServed::TooOld { reads, needed }),
             true => Ok(()),
             false if token < tokens.next => Err(NotServed::Revoked),
-            // This node hears of a new token a little later than others.
+            // This node may learn of a new token slightly later than others.
             false => Err(NotServed::NotKnownYet),
         }
     }
 
-    /// A gateway says that it is there.
+    /// Records a gateway's greeting.
     pub(super) fn greeted(
         &self,
         from: NodeId,
@@ -155,14 +159,14 @@ impl Gateways {
         Ok(())
     }
 
-    /// Forgets gateways that have gone, and names them.
+    /// Forgets gateways that have been silent for too long, and returns their IDs.
     pub(super) fn forget_silent(&self) -> Vec<NodeId> {
         let mut heard = self.heard.lock();
         let silent = heard.extract_if(.., |_, heard| heard.at.elapsed() > REMEMBERED_FOR);
         silent.map(|(id, _)| id).collect()
     }
 
-    /// Whether this node answers a gateway's question.
+    /// Checks whether this node serves a gateway's request.
     pub(super) fn may_ask(
         &self,
         from: NodeId,
@@ -179,7 +183,7 @@ impl Gateways {
         }
     }
 
-    /// On a gateway: which others a node has heard.
+    /// On a gateway: records the gateways that a node has reported.
     fn take(&self, told: Vec<peer::Gateway>) {
         let at = clock::now();
         let mut heard = self.heard.lock();
@@ -204,7 +208,7 @@ impl Gateways {
     }
 }
 
-/// Whether requests of clients need the answer to this question.
+/// Whether this RPC is needed to serve client requests.
 fn serves_clients(group: GroupId, what: &ask::What) -> bool {
     use ask::What;
     match what {
@@ -223,7 +227,8 @@ fn serves_clients(group: GroupId, what: &ask::What) -> bool {
     }
 }
 
-/// Whether requests of clients propose such entries. What only leaders, nodes and operators propose is missing here.
+/// Whether client requests propose this kind of entry. Excludes entries that only leaders, nodes
+/// and operators propose.
 fn is_of_clients(body: &Body) -> bool {
     matches!(
         body,
@@ -238,7 +243,7 @@ fn is_of_clients(body: &Body) -> bool {
             | Body::SetTags(_)
             | Body::SetLock(_)
             | Body::Renew(_)
-            // A write that finds too little room under a quota has it dealt out anew.
+            // A write that exceeds its quota share triggers a new quota allocation.
             | Body::SetLimited(_)
             | Body::Deal(_)
             | Body::Credit(_)
@@ -258,12 +263,12 @@ fn is_of_clients(body: &Body) -> bool {
             | Body::ChangeBucket(_)
             | Body::FactsConfirmed(_)
             | Body::PutTenant(_)
-            // The first notification rule, or the first watcher, switches the feed on.
+            // The first notification rule or watcher enables the change feed.
             | Body::KeepChanges(_)
     )
 }
 
-/// On a gateway: tells one node that it is there, for as long as it runs.
+/// On a gateway: sends periodic greetings to one node for as long as the gateway runs.
 pub(super) async fn keep_greeting(
     gateways: Arc<Gateways>,
     own: peer::Greet,
@@ -285,31 +290,31 @@ pub(super) async fn keep_greeting(
                 gateways.take(std::mem::take(&mut told.gateways));
                 match boots.take_greeted(to, &told).await {
                     Ok(()) => pause = GREET_INTERVAL,
-                    Err(error) => tracing::debug!(to = to.0, %error, "its answer is of no use"),
+                    Err(error) => tracing::debug!(to = to.0, %error, "cannot use the node's response to the greeting"),
                 }
             }
-            Ok(_) => tracing::debug!(to = to.0, "the node answered another question"),
-            Err(error) => tracing::debug!(to = to.0, %error, "the node does not know us yet"),
+            Ok(_) => tracing::debug!(to = to.0, "unexpected response type for a greeting"),
+            Err(error) => tracing::debug!(to = to.0, %error, "the node has not accepted this gateway yet"),
         }
         clock::sleep(pause).await;
     }
 }
 
 impl Node {
-    /// Whether this is a gateway: it holds nothing.
+    /// Whether this is a gateway, which stores nothing.
     pub fn is_gateway(&self) -> bool {
         self.identity.node.is_gateway()
     }
 
-    /// The gateways that are there.
+    /// The gateways that are online.
     pub fn gateways(&self) -> Vec<Gateway> {
         self.host.gateways.present()
     }
 
-    /// Which tokens for gateways are valid from now on. Before the first call no gateway is answered.
+    /// Sets the valid gateway tokens. No gateway is served before the first call.
     pub fn set_gateway_tokens(&self, tokens: GatewayTokens) {
         let mut known = self.host.gateways.tokens.write();
-        // Lists arrive late: a newer one has the higher number, or fewer tokens.
+        // Lists can arrive out of order. A newer one has a higher next number, or fewer tokens.
         let is_older = known.as_ref().is_some_and(|known| {
             let age = |tokens: &GatewayTokens| (tokens.next, usize::MAX - tokens.valid.len());
             age(&tokens) < age(known)
@@ -348,9 +353,9 @@ mod tests {
         gateways
     }
 
-    /// Ten gateways today, two tomorrow: nobody tells the cluster that one has gone.
+    /// Gateways come and go without deregistering.
     #[test]
-    fn a_gateway_is_there_for_as_long_as_it_says_so() {
+    fn gateway_is_online_while_it_sends_greetings() {
         run(1, async {
             let (gateways, id) = (with_tokens(&[2], 3), NodeId::of_gateway(2, &[7; 32]));
             let directory = ask::What::Directory(peer::Directory {});
@@ -368,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_with_a_revoked_token_or_an_old_build_is_told_to_stop() {
+    fn gateway_with_revoked_token_or_old_build_is_told_to_stop() {
         run(2, async {
             let gateways = with_tokens(&[2], 3);
             let says = |token, reads, needed| {
@@ -388,9 +393,9 @@ mod tests {
         });
     }
 
-    /// Whoever has found a token for gateways must not become more than one.
+    /// A leaked gateway token must not grant more than gateway privileges.
     #[test]
-    fn a_gateway_neither_votes_nor_changes_the_cluster_nor_reads_its_ca() {
+    fn gateway_cannot_vote_change_the_cluster_or_read_its_ca() {
         use ask::What;
         let directory = GroupId::DIRECTORY;
         let proposes = |body| {

@@ -1,17 +1,21 @@
-//! Which proposals of other nodes were heard, so that one that the network delivers twice is heard once.
+//! Deduplicates proposals from other nodes, so that one that the network delivers twice is handled
+//! once.
 //!
-//! A refusal says that the command was not proposed and never will be. If its double came later, when this node leads or has room
-//! again, the command would be committed after its client was told that it failed.
+//! A rejection guarantees that the command was not proposed and never will be. If a duplicate
+//! arrived later, when this node is the leader or has capacity again, the command would be
+//! committed after its client had been told that it failed.
 //!
-//! Always true: what is too old to be remembered counts as heard. Whoever sent it has stopped waiting, and learns nothing wrong.
+//! Always true: a proposal that is too old to track counts as a duplicate. Its sender has stopped
+//! waiting, so it cannot be misled.
 //!
-//! Elsewhere: a double that arrives after a restart of this node names the run that it was sent to, and is refused (`answers`).
+//! Elsewhere: a duplicate that arrives after this node restarts carries the boot that it was sent
+//! to, and is rejected (`answers`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::NodeId;
 
-/// Numbers of one run of a node are remembered up to so far below the highest.
+/// How far below the highest number the proposal numbers of one boot of a node are tracked.
 const WINDOW: u64 = 1 << 16;
 
 #[derive(Default)]
@@ -20,13 +24,13 @@ pub(super) struct HeardProposals(BTreeMap<NodeId, OfRun>);
 #[derive(Default)]
 struct OfRun {
     boot: u64,
-    /// Every number below was heard, or is too old.
+    /// Every lower number was already seen or is too old.
     from: u64,
     heard: BTreeSet<u64>,
 }
 
 impl HeardProposals {
-    /// Notes a message. `false`: it was heard before.
+    /// Records a message. Returns `false` for a duplicate.
     pub(super) fn is_new(&mut self, node: NodeId, boot: u64, number: u64) -> bool {
         let run = self.0.entry(node).or_default();
         if boot > run.boot {
@@ -45,7 +49,7 @@ impl HeardProposals {
         true
     }
 
-    /// Forgets nodes of which nothing can come any more.
+    /// Forgets nodes from which no more messages can arrive.
     pub(super) fn forget(&mut self, nodes: &[NodeId]) {
         self.0.retain(|node, _| !nodes.contains(node));
     }
@@ -56,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_proposal_is_heard_once_in_any_order() {
+    fn each_proposal_is_accepted_once_in_any_order() {
         let mut heard = HeardProposals::default();
         let (one, other) = (NodeId(1), NodeId(2));
         for number in [5, 3, 9] {
@@ -65,13 +69,13 @@ mod tests {
         for number in [3, 5, 9] {
             assert!(!heard.is_new(one, 1, number));
         }
-        assert!(heard.is_new(other, 1, 3), "nodes number for themselves");
-        assert!(heard.is_new(one, 2, 3), "and so do their runs");
-        assert!(!heard.is_new(one, 1, 4), "an earlier run has ended");
+        assert!(heard.is_new(other, 1, 3), "each node has its own numbering");
+        assert!(heard.is_new(one, 2, 3), "each boot has its own numbering");
+        assert!(!heard.is_new(one, 1, 4), "an earlier boot has ended");
     }
 
     #[test]
-    fn little_is_remembered_and_nothing_heard_twice() {
+    fn memory_is_bounded_and_duplicates_are_still_detected() {
         let mut heard = HeardProposals::default();
         let node = NodeId(1);
         for number in 1..=3 * WINDOW {

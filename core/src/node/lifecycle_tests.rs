@@ -127,16 +127,17 @@ async fn late_writer(kv: Kv, bucket: Bucket, number: u64) {
                 .await
                 .unwrap();
             if !OneDay::is_over(now + 50, written.modified_ms) {
-                let found = found.expect("a young object was deleted");
-                assert_eq!(found.new.etag, etag, "another version");
+                let found = found.expect("an object was deleted before it was due");
+                assert_eq!(found.new.etag, etag, "wrong version");
             }
         }
     }
 }
 
-/// A client overwrites an object at the very moment at which its old version is due: the new one stays.
+/// A client overwrites an object just as its old version is due to expire. The new version
+/// survives.
 #[test]
-fn a_put_that_races_with_an_expiration_survives() {
+fn put_that_races_with_expiration_survives() {
     let mut overtaken = 0;
     for seed in 1..=4 {
         overtaken += run(seed, async move {
@@ -162,13 +163,14 @@ fn a_put_that_races_with_an_expiration_survives() {
     }
     assert!(
         overtaken > 0,
-        "no put came between the walk and the expiration: this proves nothing"
+        "no put happened between the scan and the expiration, so the race was not tested"
     );
 }
 
-/// A node is killed or loses power while objects expire: what is due expires once, and everything else stays.
+/// A node is killed or loses power during expiration. Due objects expire exactly once, and all
+/// others are kept.
 #[test]
-fn crashes_while_objects_expire_neither_repeat_nor_lose_anything() {
+fn crashes_during_expiration_neither_repeat_nor_lose_anything() {
     for seed in 1..=3 {
         run(seed, async move {
             let mut disk = disk(seed);
@@ -209,7 +211,7 @@ fn crashes_while_objects_expire_neither_repeat_nor_lose_anything() {
                     versions(&kv, &bucket, "old/").await,
                     keys(&kv, &bucket).await,
                 );
-                // With versions, each key has its one marker over its one version.
+                // With versioning, each key has one version and one delete marker.
                 assert_eq!(old, if versioned { 2 * OLD } else { 0 }, "{name}");
                 assert_eq!(kept.len(), KEPT, "{name}");
                 assert!(kept.iter().all(|key| key.starts_with("kept/")));

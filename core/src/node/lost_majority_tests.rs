@@ -1,4 +1,5 @@
-//! Simulated clusters that lose their majority for good, and an operator who lets the rest go on.
+//! Simulated clusters that permanently lose their quorum, and the operator's recovery of the
+//! surviving nodes.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -95,7 +96,7 @@ impl World {
         }
     }
 
-    /// The operator looks at what would be lost, and says yes.
+    /// Acts as an operator who reviews the recovery plan and confirms it.
     async fn give_up(&self, on: u64, lost: &[u64]) -> Result<RecoveryPlan, RecoveryRefused> {
         let Running { node, scope } = &self.running[&on];
         let (node, lost) = (node.clone(), lost.to_vec());
@@ -131,7 +132,7 @@ impl World {
                 );
                 return;
             }
-            assert!(clock::now() < deadline, "node {node} takes part");
+            assert!(clock::now() < deadline, "node {node} was not rejected");
             clock::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -157,15 +158,16 @@ fn value(key: u64) -> Bytes {
     Bytes::from(vec![key as u8; len])
 }
 
-/// Two of three machines burn down. The third one goes on with everything that was acknowledged while all were there. The lost ones come
-/// back from the dead, and are refused. New ones join, and every group has three copies again.
+/// Two of three nodes are destroyed. The third continues with every write that was acknowledged
+/// while all were online. The lost nodes reappear and are rejected. New nodes join, and every group
+/// has three replicas again.
 #[test]
-fn the_last_of_three_nodes_goes_on() {
+fn last_of_three_nodes_recovers_the_cluster() {
     run(1, async {
         let mut world = World::start(31, 3).await;
         let bucket = make_bucket(&world.node(1).kv(), "b").await;
         world.fill(1, &bucket, 0..12).await;
-        // The third copy of large contents may arrive later than the answer.
+        // The third copy of a large object may be written after the response.
         clock::sleep(Duration::from_secs(5)).await;
         world.kill(1);
         let refused = world.give_up(3, &[1]).await;
@@ -187,7 +189,7 @@ fn the_last_of_three_nodes_goes_on() {
         let took = began.elapsed();
         assert!(took < Duration::from_secs(8), "{took:?}");
 
-        // Both lost ones would be a majority of the old cluster.
+        // The two lost nodes would be a quorum of the old cluster.
         world.run(1).await.unwrap();
         world.run(2).await.unwrap();
         world.until_refused(1).await;
@@ -213,8 +215,8 @@ fn the_last_of_three_nodes_goes_on() {
     });
 }
 
-/// Gives the others up on node 2, whose power fails at the operation of its disk with this number. Then the operator repeats the command.
-/// Returns how many operations the first one took.
+/// Runs recovery on node 2, which loses power at the given disk operation, and then repeats the
+/// command. Returns the number of disk operations of the first attempt.
 fn recover_cut_off_at(operation: Option<u64>) -> u64 {
     run(2, async move {
         let mut world = World::start(32, 3).await;
@@ -252,18 +254,20 @@ fn recover_cut_off_at(operation: Option<u64>) -> u64 {
     })
 }
 
-/// The survivor loses power at any moment while it gives the others up. The same command then goes on, or finds that all is done.
+/// The survivor loses power at any point during recovery. Repeating the command either resumes it
+/// or finds it complete.
 #[test]
-fn a_recovery_that_was_cut_off_anywhere_can_be_repeated() {
+fn recovery_interrupted_at_any_point_can_be_repeated() {
     let operations = recover_cut_off_at(None);
     for part in 0..12 {
         recover_cut_off_at(Some(operations * part / 12));
     }
 }
 
-/// Three of five are lost. One of the others was cut off before, so that only one survivor has the newest writes. Both go on together.
+/// Three of five nodes are lost. One survivor was partitioned earlier, so only the other has the
+/// newest writes. They recover together.
 #[test]
-fn two_of_five_nodes_go_on_together_with_what_either_has() {
+fn two_of_five_nodes_recover_with_the_data_of_both() {
     run(3, async {
         let mut world = World::start(33, 5).await;
         let bucket = make_bucket(&world.node(1).kv(), "b").await;

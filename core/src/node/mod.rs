@@ -1,18 +1,18 @@
-//! One node: a data directory, its log, its groups, and what runs in the background.
+//! One node: a data directory, its log, its groups and its background jobs.
 //!
 //! ```text
-//!   start, storage      from a directory to groups that answer;  footprint: what a refused start takes back
-//!   running, status     the node while it runs: how it stops, what it tells of itself
+//!   start, storage      from a directory to serving groups;  footprint: cleanup after a rejected start
+//!   running, status     the running node: shutdown and status reporting
 //!   complete_copies     what a clean shutdown records, so that the next start need not search all rows
-//!   transport, answers  questions to the other nodes, and answers to theirs
-//!   gateways            processes that serve clients and hold nothing: what they may ask
-//!   boot/               whose disk this is, and whether this start of it may take part
-//!   cluster/            founding, joining and leaving a cluster; which groups lie on this node
-//!   background/         sweeps, compaction, scrubbing, repair from second copies
-//!   upkeep/             what an operator asks for: verify, repair, compact
-//!   backup/             all groups at one moment, and a new store made of them
+//!   transport, answers  outgoing and incoming peer RPCs
+//!   gateways            processes that serve clients and store nothing, and the RPCs that they may use
+//!   boot/               the disk's identity, and whether this boot may participate
+//!   cluster/            founding, joining and leaving a cluster; which groups this node hosts
+//!   background/         sweeps, compaction, scrubbing, repair from mirror copies
+//!   upkeep/             operator commands: verify, repair, compact
+//!   backup/             a point-in-time copy of all groups, and restoring from it
 //!   recover             `minikv recover`, on a stopped node
-//!   audit               what tests compare: bytes on the disk and rows that name them
+//!   audit               consistency check for tests: stored data against the rows that reference it
 //! ```
 
 mod answers;

@@ -1,4 +1,4 @@
-//! What a node is started with: its data directory, its cluster, its sizes and times.
+//! Startup options of a node: data directory, cluster, size limits and intervals.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,52 +10,56 @@ use crate::state::cluster_version::ClusterVersion;
 use crate::types::Credentials;
 use crate::types::lifecycle::Lifecycle;
 
-/// How a node is started. `NodeOptions::new(dir)` is what a user gets.
+/// Options for starting a node. `NodeOptions::new(dir)` gives the defaults that users get.
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
-    /// Made when absent.
+    /// Created if missing.
     pub data_dir: PathBuf,
-    /// Where rows live.
+    /// The storage engine for rows.
     pub engine: EngineKind,
     /// Whether an acknowledged write is fsynced. A vote always is.
     pub fsync: FsyncPolicy,
-    /// Data groups; only used when the data directory is new.
+    /// The number of data groups. Only used when the data directory is new.
     pub data_groups: u16,
-    /// Root credentials: seeded when the directory is new, replaced when they differ. `None`: random ones when new, else kept.
+    /// Root credentials: seeded when the directory is new, replaced when they differ. If `None`, a
+    /// new directory gets random ones and an existing one keeps its own.
     pub root: Option<Credentials>,
-    /// Sizes and times, for tests and small machines.
+    /// Size limits and intervals, for tests and small machines.
     pub limits: Limits,
     /// Decides which versions of a bucket are due to expire; `None`: nothing expires.
     pub lifecycle: Option<Arc<dyn Lifecycle>>,
     /// The cluster that this node belongs to; `None`: it is a single node.
     pub cluster: Option<Cluster>,
-    /// The newest cluster version that this build reads. Tests take another one to be an older or a newer build.
+    /// The newest cluster version that this build supports. Tests change it to simulate an older or
+    /// newer build.
     pub newest_version: ClusterVersion,
-    /// A new cluster starts at this version at most, because a node of an older build is to join it. `None`: at the newest version that
-    /// its founders read.
+    /// Caps the version of a new cluster, so that a node with an older build can join it. If
+    /// `None`, the cluster starts at the newest version that its founders support.
     pub max_initial_version: Option<ClusterVersion>,
-    /// What this node tells its cluster of itself.
+    /// The details that this node advertises to its cluster.
     pub presence: Presence,
-    /// Copies of everything, once there are as many nodes: 3 or 5. `None`: what the cluster has. Counts while there is one node.
+    /// The replica count once there are enough nodes: 3 or 5. If `None`, use the cluster's. Only
+    /// takes effect while there is one node.
     pub replicas: Option<usize>,
 }
 
-/// What a node tells its cluster of itself.
+/// The details that a node advertises to its cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Presence {
-    /// `HOST:PORT` at which other nodes reach it. Of a gateway: at which clients do.
+    /// The `HOST:PORT` for other nodes. On a gateway: the one for clients.
     pub address: String,
     /// Nodes that fail together share a zone; the members of a group are spread over zones.
     pub zone: String,
     /// Share of the groups that this node takes, relative to the others; 0 counts as 1.
     pub weight: u32,
-    /// Names the disk among all that ever belonged to a node. Empty: a new disk that joins draws a name.
+    /// Identifies the disk among all disks that a node has ever had. If empty, a new disk generates
+    /// a random ID when it joins.
     pub disk: Vec<u8>,
-    /// Addresses of other nodes, for a start at which the known ones are wrong or none is known.
+    /// Addresses of other nodes, for when the stored ones are wrong or missing.
     pub peers: Vec<(u64, String)>,
 }
 
-/// How a node came to its cluster. The same at every start.
+/// How a node became a member of its cluster. Must be the same at every start.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Cluster {
     /// It founded the cluster, alone or with others.
@@ -67,7 +71,7 @@ pub enum Cluster {
 /// Nodes that found a cluster together: each is a voter of every group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Founders {
-    /// The same on all of them, and on no node of another cluster.
+    /// The cluster ID: the same on all founders, and unique to this cluster.
     pub cluster: u128,
     /// This node's id.
     pub this: u64,
@@ -75,54 +79,58 @@ pub struct Founders {
     pub nodes: Vec<u64>,
 }
 
-/// The cluster that an empty disk joins, and the node that it becomes there. With an id of a gateway it holds nothing.
+/// The cluster that an empty disk joins, and its node ID there. With a gateway ID, it stores
+/// nothing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Joining {
     /// The cluster's id.
     pub cluster: u128,
-    /// This node's id. The cluster refuses one that another disk had before.
+    /// This node's ID. The cluster rejects an ID that another disk has used.
     pub this: u64,
-    /// Nodes of the cluster to ask.
+    /// Cluster nodes to contact.
     pub seeds: Vec<u64>,
 }
 
-/// Which engine holds the rows. The log is the truth, so the engine may change between starts.
+/// The engine that stores the rows. The log is the source of truth, so the engine may change
+/// between starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum EngineKind {
-    /// Runs on disk under an overlay.
+    /// SSTables on disk, with a memtable.
     #[default]
     Native,
     /// All rows in memory, rebuilt at start.
     Memory,
-    /// sled under an overlay. It does its own I/O: only on the real disk.
+    /// sled, with a memtable. It does its own I/O, so it needs a real disk.
     Sled,
-    /// RocksDB under an overlay. It does its own I/O: only on the real disk, and only when built with feature `rocksdb`.
+    /// RocksDB, with a memtable. It does its own I/O, so it needs a real disk. Requires the
+    /// `rocksdb` feature.
     Rocksdb,
 }
 
-/// Sizes and times that a node keeps to.
+/// A node's size limits and intervals.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Overlays of all groups together, before a checkpoint is made.
+    /// The total memtable size of all groups that triggers a checkpoint.
     pub overlay_bytes: usize,
     /// Block cache shared by all groups.
     pub block_cache_bytes: usize,
-    /// Log of a group since its last checkpoint, before the next one is made.
+    /// Log bytes since a group's last checkpoint that trigger the next one.
     pub checkpoint_log_bytes: u64,
-    /// Entries of a group since its last checkpoint, before the next one is made.
+    /// Entries since a group's last checkpoint that trigger the next one.
     pub checkpoint_entries: u64,
-    /// Log that a group keeps behind its checkpoints. A member that lags further gets a snapshot.
+    /// Log bytes that a group retains behind its checkpoints. A replica that lags further receives
+    /// a snapshot.
     pub keep_log_bytes: u64,
-    /// Size of the longest log segments; the first have 4 MiB at most. `None`: min(256 MiB, capacity / 64). At least 256 KiB; entries
-    /// and frames are at most half of it.
+    /// The maximum log segment size; the first segments are at most 4 MiB. `None`: min(256 MiB,
+    /// capacity / 64). At least 256 KiB. Entries and frames are at most half of it.
     pub segment_bytes: Option<u32>,
-    /// Chunks of large objects: 4 MiB; smaller in tests.
+    /// The chunk size of large objects: 4 MiB, or smaller in tests.
     pub chunk_bytes: u32,
-    /// Content of up to this many bytes travels inline.
+    /// Content of up to this many bytes is stored inline.
     pub inline_bytes: usize,
-    /// Bytes of entries on their way to the log, before callers wait.
+    /// Maximum bytes of entries in flight to the log. Further callers wait.
     pub propose_window_bytes: u32,
-    /// Bytes of frames on their way to the log, before callers wait.
+    /// Maximum bytes of frames in flight to the log. Further callers wait.
     pub frame_window_bytes: u32,
     /// A stage without progress for this long is abandoned.
     pub abandon_after: Duration,
@@ -198,7 +206,7 @@ impl NodeOptions {
         }
     }
 
-    /// Nodes of the cluster that are known before any peer answered.
+    /// The cluster nodes that are known before any peer has responded.
     pub(super) fn first_peers(&self) -> Vec<NodeId> {
         let ids = match &self.cluster {
             Some(Cluster::Found(founders)) => &founders.nodes[..],

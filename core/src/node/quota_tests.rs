@@ -1,4 +1,5 @@
-//! Quotas on one node: what they cost it, and what it makes of a deal that another node began and did not finish.
+//! Quotas on one node: their cost, and the handling of a quota allocation that another node left
+//! unfinished.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -28,7 +29,7 @@ const GROUPS: [GroupId; 2] = [GroupId(1), GroupId(2)];
 
 fn options() -> NodeOptions {
     let mut options = sim_tests::options();
-    // The test calls what a sweep does.
+    // The test runs the sweep's work itself.
     options.limits.sweep_every = Duration::from_secs(3600);
     options.limits.overlay_bytes = 64 << 20;
     options
@@ -44,7 +45,7 @@ fn rows_read(node: &Node) -> u64 {
         .sum()
 }
 
-/// Limits buckets, as if that had been done long ago: their rows say that every group has its share.
+/// Creates buckets with settled quotas: their rows say that every group has its share.
 fn limit_many(node: &Node) {
     let ids = 1_000..1_000 + LIMITED;
     let write = |group_id, changes| {
@@ -89,7 +90,7 @@ fn known_deal(node: &Node, account: AccountId) -> row::Deal {
     read::deal(&*directory.replica.view(), account).unwrap()
 }
 
-/// Begins to deal out the room of a limited bucket anew, and stops when the groups are closed.
+/// Starts a new quota allocation for a bucket, and stops once the groups are closed.
 async fn close_and_stop(node: &Node, account: AccountId) {
     let (name, epoch) = (Some(account.to_wire()), known_deal(node, account).epoch + 1);
     for of in GROUPS {
@@ -102,7 +103,7 @@ async fn close_and_stop(node: &Node, account: AccountId) {
     }
 }
 
-/// Deals out the room of a limited bucket anew, and brings nobody the shares.
+/// Commits a new quota allocation for a bucket, but delivers no shares.
 async fn deal_and_stop(node: &Node, account: AccountId) {
     close_and_stop(node, account).await;
     let directory = group(node, GroupId::DIRECTORY);
@@ -141,9 +142,10 @@ async fn put_in(node: &Node, bucket: &Bucket, of: GroupId, name: &str) -> Result
     put.await.map(|_| key)
 }
 
-/// A sweep every 30 seconds must cost nothing for ten thousand quotas that nobody uses up, and still finish what a node left that died.
+/// The sweep runs every 30 seconds. It must cost nothing for ten thousand idle quotas, but still
+/// finish the work of a crashed node.
 #[test]
-fn a_sweep_looks_only_at_quotas_whose_shares_have_not_come() {
+fn sweep_reads_only_quotas_with_undelivered_shares() {
     run(1, async {
         let node = Node::start(sim_tests::disk(1).env(), options())
             .await
@@ -174,10 +176,10 @@ fn a_sweep_looks_only_at_quotas_whose_shares_have_not_come() {
     });
 }
 
-/// An object is hidden while a node deals, and that node dies. The marker takes one place, not two: the next deal leaves the last place to
-/// the write that needs it.
+/// A delete marker is written during a quota allocation whose node then crashes. The marker counts
+/// as one object, not two, so the next allocation gives the last slot to the write that needs it.
 #[test]
-fn a_delete_marker_takes_one_place_whoever_deals_meanwhile() {
+fn delete_marker_counts_once_during_a_quota_allocation() {
     run(2, async {
         let node = Node::start(sim_tests::disk(2).env(), options())
             .await
@@ -209,9 +211,10 @@ fn a_delete_marker_takes_one_place_whoever_deals_meanwhile() {
     });
 }
 
-/// A node died before it brought the shares, and one group has no majority: the others get theirs from the next write or sweep.
+/// A node crashed before delivering the shares, and one group has no quorum. The other groups get
+/// theirs on the next write or sweep.
 #[test]
-fn a_group_without_a_majority_keeps_no_share_from_the_others() {
+fn group_without_quorum_does_not_block_the_shares_of_others() {
     run(3, async {
         let node = Node::start(sim_tests::disk(3).env(), options())
             .await

@@ -1,20 +1,24 @@
-//! `minikv recover`: gives up the lost entries of a damaged group, on a stopped node, so that the group serves again.
+//! `minikv recover`: on a stopped node, discards the lost entries of a damaged group so that the
+//! group can serve again.
 //!
 //! ```text
 //!   lock ─ open log and engine ─ apply the entries before the damage ─ report what would be lost
-//!     accepted: mark the group doubtful ─ forget the places of the lost entries ─ truncate the log ─ vote in a far higher term
+//!     accepted: mark the group doubtful ─ remove the locations of the lost entries ─ truncate the log ─ vote in a far higher term
 //!               ─ elect ─ commit an entry that raises the incarnation ─ remove the mark ─ close
 //! ```
-//! Entries behind a lost one are lost, too, readable or not: they were decided on a state that nobody has any more.
+//! Entries after a lost one are also lost, even if readable: they were decided on a state that no
+//! longer exists.
 //!
 //! Always true:
-//! * without `accept` nothing changes but what every start changes. A log with a lost segment is examined in memory, so the file
-//!   can still be put back;
-//! * from the first change to the last the log marks the group as doubtful. After a crash anywhere the group does not serve, and the
-//!   same command continues;
-//! * a term, index or stage id that a lost entry may have used is never used again: the term jumps, and the incarnation, which is
-//!   part of every stage and upload id, is raised before any other entry is committed;
-//! * only a group with a single voter gives up entries. Other voters still have what is lost here.
+//! * without `accept`, nothing changes beyond what every start changes. A log with a lost segment
+//!   is examined in memory, so the file can still be put back;
+//! * from the first change to the last, the log marks the group as doubtful. After a crash at any
+//!   point the group does not serve, and the same command resumes;
+//! * a term, index or stage ID that a lost entry may have used is never reused: the term jumps, and
+//!   the incarnation, which is part of every stage and upload ID, is raised before any other entry
+//!   is committed;
+//! * only a group with a single voter discards entries. Otherwise, the other voters still have
+//!   them.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -41,21 +45,22 @@ use crate::state::answer::Answer;
 use crate::state::entry::{self, Body};
 use crate::state::read;
 
-/// What `recover` found and did.
+/// The report of `recover` for one group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Recovery {
     pub group: GroupId,
     /// The entries up to this index are kept.
     pub kept: u64,
-    /// Why the group does not serve; `None`: nothing is wrong with it.
+    /// Why the group does not serve; `None` if it is healthy.
     pub trouble: Option<String>,
-    /// The damaged entry and all behind it, ascending.
+    /// The damaged entry and all later ones, ascending.
     pub lost: Vec<LostEntry>,
-    /// The end of the log is lost: more may have been acknowledged than `lost` names.
+    /// The tail of the log is lost, so more may have been acknowledged than `lost` lists.
     pub more_may_be_lost: bool,
-    /// The log segments that this run found missing or truncated, a line each.
+    /// The log segments that were found missing or truncated, one line each.
     pub lost_segments: Vec<String>,
-    /// Runs of the group that are damaged in both copies. Giving up entries does not repair them.
+    /// The group's SSTables that are damaged in both copies. Discarding entries does not repair
+    /// them.
     pub damaged_files: Vec<String>,
     /// The loss was accepted, and the group serves again.
     pub accepted: bool,
@@ -63,24 +68,24 @@ pub struct Recovery {
     pub incarnation: u32,
 }
 
-/// A lost entry, and what is known of it.
+/// A lost entry, with any details that are still known.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LostEntry {
     pub index: u64,
     pub term: Option<u64>,
-    /// What it did; `None`: it cannot be read.
+    /// A description of the entry; `None` if it is unreadable.
     pub what: Option<String>,
 }
 
 /// Why `recover` did nothing.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    #[error("{dir} is no minikv data directory")]
+    #[error("{dir} is not a minikv data directory")]
     NoStore { dir: String },
-    #[error("there is no group {group}: this directory has groups 0 to {last}")]
+    #[error("group {group} does not exist: this directory has groups 0 to {last}")]
     NoGroup { group: GroupId, last: u16 },
     #[error(
-        "{group} has {voters} voters: its peers repair it, and what they have must not be given up here"
+        "{group} has {voters} voters: its peers repair it, so entries that they still have must not be discarded here"
     )]
     HasPeers { group: GroupId, voters: usize },
     #[error(
@@ -92,7 +97,7 @@ pub enum RecoverError {
     #[error(transparent)]
     Start(#[from] StartError),
     /// The directory was opened, and a later step failed. The same command continues from there.
-    #[error("{group} was not recovered: {cause}; the same command goes on from here")]
+    #[error("{group} was not recovered: {cause}; run the same command again to resume")]
     Failed {
         group: GroupId,
         #[source]
@@ -100,7 +105,8 @@ pub enum RecoverError {
     },
 }
 
-/// Looks at a group of a stopped node. With `accept` it gives up what is lost. See the file's header.
+/// Examines a group of a stopped node. With `accept`, discards its lost entries. See the file
+/// header.
 pub fn recover(
     env: Env,
     options: NodeOptions,
@@ -110,11 +116,11 @@ pub fn recover(
     Box::pin(async move {
         let mut all = on_own_thread(env, options, Some(group), accept).await?;
         all.pop()
-            .ok_or_else(|| failed(group)("it was not examined"))
+            .ok_or_else(|| failed(group)("the group was not examined"))
     })
 }
 
-/// As `recover`, for every group. Nothing is given up unless all of them can be recovered.
+/// Like `recover`, for every group. Nothing is discarded unless all groups can be recovered.
 pub fn recover_all(
     env: Env,
     options: NodeOptions,
@@ -175,12 +181,12 @@ async fn run(
     examine(storage, &ids, true).await
 }
 
-/// Giving up entries does not repair rows.
+/// Discarding entries does not repair rows.
 fn can_be_accepted(found: &[Recovery]) -> bool {
     found.iter().all(|group| group.damaged_files.is_empty())
 }
 
-/// Looks at these groups, gives up their losses if `accept`, and closes the log.
+/// Examines these groups, discards their lost entries if `accept` is set, and closes the log.
 async fn examine(
     storage: Storage,
     identity: &Identity,
@@ -195,13 +201,13 @@ async fn examine(
     for id in ids {
         groups.push(open(*id).await?);
     }
-    // It gives the names of buckets. Without it the report has their numbers.
+    // The directory provides bucket names. Without it, the report shows bucket IDs.
     let directory = match groups.iter().find(|group| group.id == GroupId::DIRECTORY) {
         Some(directory) => Some(directory.clone()),
         None => open(GroupId::DIRECTORY).await.ok(),
     };
     if let Some(directory) = &directory {
-        // The names that it reaches are enough.
+        // A partial replay is fine: it only provides names.
         let _ = damaged_log::apply_undamaged_entries(directory).await;
     }
     let mut found = Vec::new();
@@ -241,7 +247,8 @@ async fn look(group: &Group, directory: Option<&Group>) -> Result<Recovery, Reco
     let damage = group.replica.engine.damage().into_iter();
     let damaged_files: Vec<_> = damage.filter(|one| !one.repairable).collect();
     if damaged_files.is_empty() {
-        // The rows are intact, so this failure may pass. Entries must not be given up for it.
+        // The rows are intact, so this failure may be transient. It must not cause entries to be
+        // discarded.
         replayed.map_err(failed(group.id))?;
     }
     let incarnation = read::incarnation(&*group.replica.view());
@@ -292,23 +299,23 @@ fn check_single_voter(group: GroupId, voters: usize) -> Result<(), RecoverError>
     }
 }
 
-/// What an entry did, in words.
+/// Describes an entry for the operator.
 fn describe(bytes: &bytes::Bytes, directory: Option<&Group>) -> String {
     let Ok(frame) = entry::decode(bytes) else {
-        return "an entry of the group itself".to_owned();
+        return "an internal entry of the group".to_owned();
     };
     let Some(body) = frame.entry.body else {
-        return "an entry of a newer version".to_owned();
+        return "an entry written by a newer version".to_owned();
     };
     let (verb, target) = match &body {
         Body::Put(it) => ("put", &it.target),
-        Body::OpenStage(it) => ("begin of an upload of", &it.target),
+        Body::OpenStage(it) => ("start of an upload of", &it.target),
         Body::Delete(it) => ("delete", &it.target),
         Body::DeleteVersion(it) => ("delete of a version of", &it.target),
         Body::Copy(it) => ("copy to", &it.target),
-        Body::CreateUpload(it) => ("begin of a multipart upload of", &it.target),
+        Body::CreateUpload(it) => ("start of a multipart upload of", &it.target),
         Body::ClaimPart(it) => ("part of", &it.target),
-        Body::CompleteUpload(it) => ("end of a multipart upload of", &it.target),
+        Body::CompleteUpload(it) => ("completion of a multipart upload of", &it.target),
         Body::AbortUpload(it) => ("abort of a multipart upload of", &it.target),
         other => {
             // Only the kind of the entry: the rest may hold secrets.
@@ -339,7 +346,7 @@ async fn give_up_lost(
     written(|ack| log.declare_tail_lost(id, ack))
         .await
         .map_err(log_failed)?;
-    // Whatever the fsync policy: the mark must be durable before the places are forgotten.
+    // Regardless of the fsync policy, the mark must be durable before the locations are removed.
     log.sync().await.map_err(log_failed)?;
 
     for lost in &found.lost {
@@ -357,7 +364,7 @@ async fn give_up_lost(
     recorded.map_err(failed(id))?;
 
     let state = log.log_state(id);
-    // With its newest segment the log may have lost more than the rows have.
+    // If the newest segment is lost, the log may be behind the rows.
     let known = state.last.into_iter().chain(group.replica.mark().at);
     let newest = known.max_by_key(|id| id.term);
     let vote = vote_in_unused_term(state.vote, newest, group.replica.node).map_err(failed(id))?;
@@ -423,9 +430,9 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// The other voters still have what is lost here.
+    /// The other voters still have the lost entries.
     #[test]
-    fn a_group_with_peers_gives_up_nothing_here() {
+    fn group_with_peers_never_discards_entries() {
         assert!(check_single_voter(GroupId(3), 1).is_ok());
         let refused = check_single_voter(GroupId(3), 3).unwrap_err().to_string();
         assert!(refused.contains("its peers repair it"), "{refused}");

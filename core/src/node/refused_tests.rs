@@ -1,4 +1,4 @@
-//! A start that is refused, for whatever reason, leaves the disk as it was.
+//! A rejected start leaves the disk unchanged, whatever the reason.
 #![allow(clippy::unwrap_used)]
 #![allow(
     clippy::disallowed_methods,
@@ -33,12 +33,12 @@ fn all(dir: &Path) -> BTreeSet<PathBuf> {
 async fn refused(options: NodeOptions) -> StartError {
     match Node::start(Env::real(), options).await {
         Err(error) => error,
-        Ok(_) => panic!("it started"),
+        Ok(_) => panic!("the node started"),
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_with_other_files_stays_as_it_was() {
+async fn directory_with_other_files_is_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("thesis.txt"), "years").unwrap();
     std::fs::create_dir(dir.path().join("log")).unwrap();
@@ -50,7 +50,7 @@ async fn a_directory_with_other_files_stays_as_it_was() {
 
 #[cfg(not(feature = "rocksdb"))]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_engine_that_was_not_built_makes_no_directory() {
+async fn missing_engine_feature_creates_no_directory() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::new(dir.path().join("a/b/data"));
     options.engine = EngineKind::Rocksdb;
@@ -59,19 +59,20 @@ async fn an_engine_that_was_not_built_makes_no_directory() {
     assert_eq!(all(dir.path()), BTreeSet::new());
 }
 
-/// A store loses nothing when its start is refused: here, because both copies of its identity are damaged.
+/// A store loses nothing when its start is rejected, here because both copies of its identity are
+/// damaged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_that_cannot_be_opened_keeps_everything() {
+async fn store_that_cannot_be_opened_keeps_all_files() {
     let dir = tempfile::tempdir().unwrap();
     let options = NodeOptions::new(dir.path());
     let node = Node::start(Env::real(), options.clone()).await.unwrap();
-    // Another start finds it in use, and takes nothing away.
+    // A second start finds the directory in use, and removes nothing.
     let error = refused(options.clone()).await;
     assert!(matches!(error, StartError::InUse { .. }), "{error}");
     assert!(dir.path().join("lock").exists());
     node.shutdown(Duration::from_secs(20)).await;
     drop(node);
-    // As a backup restores it.
+    // As in a directory restored from a backup.
     std::fs::remove_file(dir.path().join("lock")).unwrap();
     for copy in ["identity", "identity.twin"] {
         std::fs::write(dir.path().join(copy), "nonsense").unwrap();
@@ -99,7 +100,7 @@ fn names(disk: &SimDisk, dir: &str) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_disk_without_room_gets_no_half_store() {
+fn full_disk_leaves_no_partial_store() {
     run(1, async {
         let disk = SimDisk::new(1);
         disk.plant_dir("/srv").unwrap();
@@ -111,9 +112,9 @@ fn a_disk_without_room_gets_no_half_store() {
     });
 }
 
-/// Whatever the disk refuses during the first start: afterwards there is a store that runs, or nothing.
+/// Whichever disk operation fails during the first start, the result is a working store or nothing.
 #[test]
-fn a_first_start_that_fails_at_any_operation_leaves_nothing() {
+fn first_start_that_fails_at_any_operation_leaves_nothing() {
     let (mut refused, mut last) = (0, false);
     for op in 0.. {
         for fault in [Fault::Eio, Fault::Enospc] {

@@ -1,6 +1,7 @@
-//! A running node: its parts, its upkeep on demand, how it stops.
+//! A running node: its components, on-demand maintenance and shutdown.
 //!
-//! Always true: a stopping node transfers its leaderships first, so that nobody waits for its silence to be noticed.
+//! Always true: a stopping node transfers its leaderships first, so that peers need not wait for an
+//! election timeout.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -36,7 +37,7 @@ use crate::shard::router::Router;
 use crate::store::Store;
 use crate::types::KvError;
 
-/// Everything that a start opened.
+/// The components that startup opened.
 pub(super) struct Parts {
     pub env: Env,
     pub options: NodeOptions,
@@ -83,7 +84,7 @@ pub struct Node {
     pub(super) transport: Option<Arc<Transport>>,
     /// The cluster is founded, or has admitted this node.
     pub(super) in_cluster: Arc<AtomicBool>,
-    /// Whether a majority of the cluster answers.
+    /// Whether a majority of the cluster is reachable.
     pub(super) majority: Arc<Majority>,
     /// Set once the node learns that it was removed from the cluster.
     pub(super) exclusion: Arc<Exclusion>,
@@ -93,7 +94,7 @@ pub struct Node {
 const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Node {
-    /// Opens (or makes) the data directory, recovers, and returns when every group answers.
+    /// Opens or creates the data directory, recovers, and returns when every group is serving.
     pub fn start(
         env: Env,
         options: NodeOptions,
@@ -137,8 +138,8 @@ impl Node {
         self.tasks.lock().push(task);
     }
 
-    /// Starts what a node of a cluster does besides: it follows the directory, transfers leaderships, joins or founds the cluster,
-    /// and stops taking part when it is excluded.
+    /// Starts the tasks that only a cluster node needs: following the directory, transferring
+    /// leaderships, joining or founding the cluster, and stopping when excluded.
     pub(super) fn start_cluster_tasks(self: &Arc<Self>) {
         let Some(transport) = &self.transport else {
             return;
@@ -183,7 +184,7 @@ impl Node {
                     if let Some(wanted) = options.replicas
                         && let Err(error) = replicas::choose_at_start(&router, wanted).await
                     {
-                        tracing::debug!(%error, "the number of copies was not compared");
+                        tracing::debug!(%error, "could not compare the replica count with the cluster's");
                     }
                 }
                 _ => {
@@ -202,12 +203,13 @@ impl Node {
         self.kv.clone()
     }
 
-    /// Resolves when the log has failed for good: the process must exit, and recovers at its next start.
+    /// Resolves when the log has failed permanently. The process must exit, and recovers at its
+    /// next start.
     pub fn failed(&self) -> impl Future<Output = LogError> + Send + 'static {
         self.log.failed()
     }
 
-    // ---- upkeep on demand ----
+    // ---- on-demand maintenance ----
 
     /// Writes a checkpoint of every group; durable when it returns.
     pub async fn checkpoint_now(&self) -> Result<(), KvError> {
@@ -236,7 +238,7 @@ impl Node {
         Ok(())
     }
 
-    /// Expires everything that lifecycle rules say is due by now.
+    /// Expires everything that is due under the lifecycle rules.
     pub async fn expire_now(&self) -> Result<(), KvError> {
         match &self.walker {
             Some(walker) => walker.round(&self.router).await,
@@ -246,7 +248,7 @@ impl Node {
 
     pub(super) fn sweep_limits(&self) -> SweepLimits {
         let limits = &self.options.limits;
-        // A nearly full disk gets its room back as soon as all readers are known.
+        // On a nearly full disk, release space as soon as all readers are known.
         let soonest = match self.transport {
             None => Duration::ZERO,
             Some(_) => keepalive::heard_within(keepalive::interval(
@@ -266,7 +268,8 @@ impl Node {
         }
     }
 
-    /// Only a leader releases, so it must do that early for a member whose disk is full, too.
+    /// Only a leader releases chunks, so it must also release early when another replica's disk is
+    /// full.
     fn leads_a_full_member(&self) -> bool {
         let mut rafts = self.router.groups.all().filter_map(|group| group.raft());
         rafts.any(|raft| raft.has_full_member())
@@ -281,10 +284,11 @@ impl Node {
         result.map_err(crate::engine::unreadable)
     }
 
-    // ---- the end ----
+    // ---- shutdown ----
 
-    /// Writes checkpoints (as far as the deadline and the free space allow) and closes. The next start replays nothing then.
-    /// Requests must have ended before: what is proposed from now on is refused.
+    /// Writes checkpoints, as far as the deadline and free space allow, and closes the node. The
+    /// next start then replays nothing. Requests must have finished: further proposals are
+    /// rejected.
     pub async fn shutdown(&self, deadline: Duration) {
         if self.stopping.swap(true, Ordering::AcqRel) {
             return;
@@ -298,7 +302,7 @@ impl Node {
         self.host.close();
         let written = clock::timeout(deadline, async {
             self.router.background.wait_until_done().await;
-            // They would use up reserved space only to shorten the next start.
+            // Checkpoints would use up reserved space only to shorten the next start.
             let room = self.log.measure_room().map_err(crate::store::log_failed)?;
             if room.free < 2 * self.log.overlay_budget() {
                 return Err(KvError::NoRoom("the disk is full".to_owned()));
@@ -309,15 +313,15 @@ impl Node {
         match written {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::warn!(%error, "a checkpoint is missing; the next start replays")
+                tracing::warn!(%error, "could not write all checkpoints; the next start will replay the log")
             }
-            Err(_) => tracing::warn!("checkpoints took too long; the next start replays"),
+            Err(_) => tracing::warn!("checkpoints timed out; the next start will replay the log"),
         }
         self.merger.close();
         stop_groups(&self.router.groups).await;
         self.close_transport();
         if let Err(error) = self.log.close().await {
-            tracing::warn!(%error, "the log was not closed in order");
+            tracing::warn!(%error, "the log was not closed cleanly");
         } else if let Err(error) = self.save_complete_copies().await {
             tracing::info!(%error, "cannot record which copies are complete; the next start checks them");
         }
@@ -357,7 +361,7 @@ impl Drop for Node {
     }
 }
 
-/// Ends the Raft of every group.
+/// Stops Raft in every group.
 pub(super) async fn stop_groups(groups: &Registry) {
     let stopped = groups.all().map(|group| async move {
         let raft = group.raft();
@@ -370,7 +374,8 @@ pub(super) async fn stop_groups(groups: &Registry) {
     join_all(stopped).await;
 }
 
-/// Stops all groups once this resolves: the node takes part in nothing any more, and answers nothing.
+/// Stops all groups once `excluded` resolves. The node then neither participates nor serves
+/// requests.
 async fn stop_groups_when(router: Arc<Router>, excluded: impl Future<Output = String>) {
     let why = excluded.await;
     for group in router.groups.all() {

@@ -50,7 +50,8 @@ fn slow(disk: &SimDisk) {
     });
 }
 
-/// What one writer wrote to one key: the last acknowledged value, and values written after it that may have been stored.
+/// One writer's history of one key: the last acknowledged value, and later values that may have
+/// been stored.
 #[derive(Clone, Debug, Default)]
 struct ClusterState {
     acknowledged: Option<Bytes>,
@@ -103,7 +104,7 @@ async fn writer(kv: Kv, bucket: Bucket, number: u64, history: History) {
     }
 }
 
-/// Every key holds the last acknowledged value, or one of the later writes that were never answered.
+/// Every key holds the last acknowledged value, or a later write that got no response.
 async fn check(kv: &Kv, bucket: &Bucket, history: &History) {
     let known = history.lock().clone();
     let listed = keys(kv, bucket).await;
@@ -135,8 +136,8 @@ async fn start(disk: &SimDisk) -> Arc<Node> {
     Node::start(disk.env(), options()).await.unwrap()
 }
 
-/// A node is killed or loses power again and again during writes, checkpoints, sweeps and compaction. Each time everything that was
-/// acknowledged is there afterwards.
+/// A node is repeatedly killed or loses power during writes, checkpoints, sweeps and compaction.
+/// Every acknowledged write survives.
 #[test]
 fn acknowledged_writes_survive_kills_and_power_cuts() {
     for seed in 1..=3 {
@@ -182,9 +183,9 @@ fn acknowledged_writes_survive_kills_and_power_cuts() {
     }
 }
 
-/// While an fsync hangs, the write is not acknowledged, and no reader sees what may still be lost.
+/// While an fsync hangs, the write is neither acknowledged nor visible to readers.
 #[test]
-fn neither_answer_nor_engine_is_ahead_of_the_disk() {
+fn write_is_neither_acknowledged_nor_visible_before_fsync() {
     run(3, async {
         let disk = disk(3);
         let node = start(&disk).await;
@@ -207,7 +208,7 @@ fn neither_answer_nor_engine_is_ahead_of_the_disk() {
             .unwrap();
         assert_eq!(seen.unwrap().new.etag, "etag", "visible before its fsync");
         assert_eq!(get(&kv, &bucket, "before").await, "1");
-        // After two seconds the disk counts as stalled, and the writer is told.
+        // After two seconds the disk counts as stalled, and the writer gets an error.
         let told = clock::timeout(Duration::from_secs(3), &mut write).await;
         use crate::types::KvError::{Unavailable, Unknown};
         assert!(
@@ -225,7 +226,7 @@ fn neither_answer_nor_engine_is_ahead_of_the_disk() {
 
 /// Objects are overwritten many times. The old bytes are freed, and the new ones stay readable.
 #[test]
-fn room_comes_back_when_objects_are_overwritten() {
+fn overwritten_objects_are_reclaimed() {
     run(4, async {
         let disk = disk(4);
         let node = start(&disk).await;
@@ -282,13 +283,13 @@ fn room_comes_back_when_objects_are_overwritten() {
         assert_eq!(again.replayed, 0);
         assert_eq!(
             again.log_live_bytes, live,
-            "a restart brings no dropped place back"
+            "a restart must not restore dropped locations"
         );
     });
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run() {
+fn same_seed_gives_the_same_run() {
     let simulate = |seed| {
         run(seed, async move {
             let disk = disk(seed);
@@ -313,7 +314,7 @@ fn the_same_seed_gives_the_same_run() {
 
 /// A restart finds objects in the log that were written and deleted right before it. Their bytes must not count as live.
 #[test]
-fn a_restart_brings_nothing_back_that_was_deleted_just_before() {
+fn restart_does_not_revive_recently_deleted_data() {
     run(5, async {
         let disk = disk(5);
         let node = start(&disk).await;
@@ -349,17 +350,17 @@ fn a_restart_brings_nothing_back_that_was_deleted_just_before() {
             assert_eq!(
                 node.status().await.log_live_bytes,
                 0,
-                "deleted bytes are called live again"
+                "deleted bytes are counted as live again"
             );
             node.shutdown(Duration::from_secs(5)).await;
         }
     });
 }
 
-/// A start finds the payload of an entry that was never committed, and writes the table of places with it. Then a new leader replaces
-/// the entry, and the node crashes before the table is written again.
+/// Startup finds the payload of an uncommitted entry and writes it to the location index. A new
+/// leader then replaces the entry, and the node crashes before the index is written again.
 #[test]
-fn the_payload_of_an_entry_that_others_replaced_is_not_kept() {
+fn payload_of_a_replaced_entry_is_not_kept() {
     use super::storage::Storage;
     use crate::log::{Item, LogEntry, LogId};
 
@@ -415,10 +416,11 @@ fn the_payload_of_an_entry_that_others_replaced_is_not_kept() {
     }
 }
 
-/// A payload fetched from another member is written, and dropped at once because no row names it any more. The node crashes before the
-/// table of places is written, and its next start finds the payload in the log. Only a payload that a row names may stay.
+/// A payload fetched from another replica is written, then dropped at once because no row
+/// references it. The node crashes before the location index is written, and the next start finds
+/// the payload in the log. Only referenced payloads may be kept.
 #[test]
-fn a_copy_of_a_payload_that_nobody_names_is_not_kept() {
+fn unreferenced_payload_copy_is_not_kept() {
     use crate::log::Item;
     use crate::store::stage_watch::StageWatches;
 
@@ -435,7 +437,7 @@ fn a_copy_of_a_payload_that_nobody_names_is_not_kept() {
             |item: &&Item| matches!(item, Item::Payload(id) if id.group != GroupId::DIRECTORY);
         let named = all.iter().find(is_of_data).copied().unwrap();
         let Item::Payload(id) = named else { panic!() };
-        // The first one was lost here and is fetched. No row names the other one.
+        // The first payload was lost here and is fetched again. No row references the second.
         let stored = node.store.read_item(named).await.unwrap();
         places.remove(&named).unwrap();
         node.store.checkpoint_places().await.unwrap();
@@ -460,10 +462,10 @@ fn a_copy_of_a_payload_that_nobody_names_is_not_kept() {
     });
 }
 
-/// The same block of the table of places is damaged in both copies. Objects whose places lay there are deleted, and the group still makes
-/// checkpoints: without them its log would grow for ever.
+/// The same block of the location index is damaged in both copies. Objects whose locations were in
+/// it are deleted, and the group still makes checkpoints. Otherwise its log would grow forever.
 #[test]
-fn checkpoints_go_on_when_places_are_lost() {
+fn checkpoints_continue_when_locations_are_lost() {
     run(10, async {
         let disk = disk(10);
         let node = start(&disk).await;
@@ -496,15 +498,15 @@ fn checkpoints_go_on_when_places_are_lost() {
             node.checkpoint_now().await.unwrap();
         }
         let damage = node.status().await.damage;
-        assert!(!damage.is_empty(), "it is named");
+        assert!(!damage.is_empty(), "the damage is reported");
         node.shutdown(Duration::from_secs(5)).await;
     });
 }
 
-/// Another program filled the disk to the last byte. The node starts, reads, deletes and writes checkpoints, with the room of its
-/// ballast; it accepts new objects again once there is room.
+/// Another program has filled the disk completely. Using its reserved space, the node starts,
+/// reads, deletes and writes checkpoints. It accepts new objects again once space is free.
 #[test]
-fn a_node_starts_and_deletes_on_a_disk_without_a_free_byte() {
+fn node_starts_and_deletes_on_a_completely_full_disk() {
     use crate::env::disk::{Disk, Open};
     run(6, async {
         let disk = disk(6);
@@ -544,15 +546,16 @@ fn a_node_starts_and_deletes_on_a_disk_without_a_free_byte() {
 
         disk.remove(Path::new("/filler")).unwrap();
         clock::sleep(Duration::from_secs(3)).await;
-        assert!(node.status().await.room, "the ballast is whole again");
+        assert!(node.status().await.room, "the reserved space is restored");
         put(&kv, &bucket, "again", value(1, 1, 2000)).await;
         node.shutdown(Duration::from_secs(5)).await;
     });
 }
 
-/// The records around tiny objects take more room than the objects. Compaction must notice that moving them frees nothing.
+/// The record overhead of tiny objects exceeds their size. Compaction must notice that moving them
+/// frees nothing.
 #[test]
-fn tiny_objects_are_not_moved_again_and_again() {
+fn tiny_objects_are_not_moved_repeatedly() {
     run(7, async {
         let disk = disk(7);
         let node = start(&disk).await;

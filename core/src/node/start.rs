@@ -1,18 +1,21 @@
-//! Starting a node: from a directory to groups that answer.
+//! Node startup: from a data directory to serving groups.
 //!
 //! ```text
-//!   lock ─ identity ─ boot number ─ peers asked to confirm it ─ table of places ─ log recovered ─ engines (newest checkpoints)
+//!   lock ─ identity ─ boot number ─ peers asked to confirm it ─ location index ─ log recovered ─ engines (newest checkpoints)
 //!     ─ groups (replay, elect) ─ founded, if new ─ ready
 //! ```
 //! Always true:
 //! * nothing is written before the directory is locked and known to belong to this node;
-//! * a refused start leaves the disk as it was (`footprint`);
-//! * a group whose vote, last entries or unapplied entries are damaged does not campaign. A single voter turns read-only and says so;
-//!   with peers, the member takes part again once they have repaired it;
-//! * the file `hosted` lists the groups to open. What a removed group left is deleted before the others open;
-//! * a node with peers waits for none of them: it takes part at once, and a new cluster is founded in the background.
+//! * a rejected start leaves the disk unchanged (`footprint`);
+//! * a group whose vote, last entries or unapplied entries are damaged does not campaign. A single
+//!   voter becomes read-only and reports it; a replica with peers participates again once they have
+//!   repaired it;
+//! * the file `hosted` lists the groups to open. The remains of a removed group are deleted before
+//!   the others open;
+//! * a node does not wait for its peers: it participates at once, and a new cluster is founded in
+//!   the background.
 //!
-//! Elsewhere: log, table of places and engines (`storage`).
+//! Elsewhere: log, location index and engines (`storage`).
 
 use std::io;
 use std::path::Path;
@@ -53,14 +56,15 @@ pub(super) async fn start(env: Env, options: NodeOptions) -> Result<Arc<Node>, S
     let started = task::spawn_thread("node-start", open(env, options)).await;
     started.unwrap_or_else(|error| {
         Err(StartError::Io {
-            what: "the start was cut short".to_owned(),
+            what: "startup was interrupted".to_owned(),
             cause: io::Error::other(error),
         })
     })
 }
 
-/// Makes the data directory, and its name durable in the directories above. Without that a power cut may take the whole directory with
-/// its fsynced files. It is done at every start, because an earlier one may have crashed before it.
+/// Creates the data directory and fsyncs its ancestors. Otherwise a power cut could lose the whole
+/// directory, including fsynced files. Runs at every start, because an earlier start may have
+/// crashed before this step.
 pub(super) async fn make_directory(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.create_dir_all(dir)?;
     for above in dir.ancestors().skip(1) {
@@ -69,9 +73,10 @@ pub(super) async fn make_directory(disk: &dyn Disk, dir: &Path) -> io::Result<()
             false => above,
         };
         match disk.sync_dir(above).await {
-            // The directory belongs to somebody else, so its entries were there before.
+            // The directory belongs to another user, so its entries already existed.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
-            // EINVAL: a file system without fsync of directories, such as procfs, autofs or squashfs. It keeps no names for us.
+            // EINVAL: the file system cannot fsync directories (procfs, autofs, squashfs). It
+            // stores none of our directory entries.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
             synced => synced?,
         }
@@ -79,7 +84,8 @@ pub(super) async fn make_directory(disk: &dyn Disk, dir: &Path) -> io::Result<()
     Ok(())
 }
 
-/// Makes the directories in it. They come after the identity, which must be the first file in a new directory.
+/// Creates the subdirectories. Call after writing the identity, which must be the first file in a
+/// new directory.
 pub(super) async fn make_inner_directories(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     for inner in ["log", "groups", "places"] {
         disk.create_dir_all(&dir.join(inner))?;
@@ -102,7 +108,7 @@ pub fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn DirLock>, StartError>
         })
 }
 
-/// What runs before there is a node.
+/// Resources that are open before the `Node` exists.
 #[derive(Default)]
 struct Begun {
     lock: Option<Box<dyn DirLock>>,
@@ -111,7 +117,7 @@ struct Begun {
 }
 
 impl Begun {
-    /// Ends everything that writes to the directory.
+    /// Stops everything that writes to the directory.
     async fn stop(self) {
         if let Some(groups) = self.groups {
             stop_groups(&groups).await;
@@ -119,7 +125,7 @@ impl Begun {
         if let Some(log) = self.log
             && let Err(error) = log.close().await
         {
-            tracing::debug!(%error, "the log of the refused start was not closed in order");
+            tracing::debug!(%error, "the log was not closed cleanly after the failed start");
         }
     }
 }
@@ -154,7 +160,7 @@ async fn open_directory(
     let dir = &options.data_dir;
     make_directory(disk, dir)
         .await
-        .map_err(StartError::io("make the data directory", dir))?;
+        .map_err(StartError::io("create the data directory", dir))?;
     begun.lock = Some(lock(disk, dir)?);
     if footprint.locked(disk)? {
         storage::check_room_for_new(disk, &options)?;
@@ -163,7 +169,7 @@ async fn open_directory(
     let (groups, newest) = (options.data_groups, options.newest_version);
     let opened = identity::open(disk, dir, groups, cluster, disk_name, newest).await?;
     let identity = opened.identity;
-    // Alone it would serve what it had when it last heard of the others.
+    // Without its peers, the node would serve stale data.
     if cluster.is_none() && (!identity.disk.is_empty() || exchange::has_peers(disk, dir)?) {
         return Err(StartError::InCluster {
             dir: dir.display().to_string(),
@@ -171,10 +177,10 @@ async fn open_directory(
         });
     }
     let made = make_inner_directories(disk, dir).await;
-    made.map_err(StartError::io("make the directories", dir))?;
+    made.map_err(StartError::io("create the subdirectories", dir))?;
     let (boots, boot_repaired) = number::raise(disk, dir, opened.is_new).await?;
     let boot = boots.boot;
-    // Before anything that takes long: other nodes that start need this one's confirmation.
+    // Do this before any slow step: other starting nodes need this node's confirmation.
     let cluster_cache = Arc::new(ClusterCache::default());
     let own = identity.node.is_gateway().then(|| peer::Greet {
         address: options.presence.address.clone(),
@@ -205,7 +211,7 @@ async fn open_directory(
     begun.log = Some(storage.log.clone());
     for (file, repaired) in [("identity", opened.repaired), ("boot", boot_repaired)] {
         if let Some(what) = repaired {
-            let what = format!("{file}: {what}; written again from its twin");
+            let what = format!("{file}: {what}; restored from its mirror copy");
             storage.store.damage.note_repaired(what);
         }
     }
@@ -235,7 +241,7 @@ async fn open_directory(
             group.replica.repair_queue.push_damaged_item(item);
         }
     }
-    // Once members have come or gone, every group was formed long ago.
+    // If replicas have ever been added or removed, every group is already formed.
     let voters = match is_new {
         true => options.first_voters(identity.node),
         false => Vec::new(),
@@ -309,8 +315,8 @@ async fn open_directory(
     Ok(node)
 }
 
-/// The groups that have members on this node, and whether these are still the ones that it began with. What groups left that are
-/// leaving is deleted.
+/// Returns the groups that this node hosts, and whether they are still its initial ones. Deletes
+/// the remaining data of groups that are leaving.
 async fn hosted_groups(
     storage: &Storage,
     identity: &Identity,
@@ -362,12 +368,13 @@ async fn start_groups(
     tracing::debug!(
         replayed,
         scanned = storage.recovered.scanned,
-        "groups are up"
+        "groups started"
     );
     Ok(replayed)
 }
 
-/// Starts a group: it replays its log and elects itself, or takes part with its peers. `voters`: of a group that has never had any.
+/// Starts a group: it replays its log and elects itself, or participates with its peers. `voters`
+/// is for a group that has never had any.
 pub(super) async fn start_group(group: &Arc<Group>, voters: &[NodeId]) -> Result<(), StartError> {
     if let Some(why) = damaged_log::reason_not_to_vote(group) {
         if group.peers.is_some() {
@@ -375,17 +382,17 @@ pub(super) async fn start_group(group: &Arc<Group>, voters: &[NodeId]) -> Result
             group.set_status(group.status_when_damaged(&why));
             return Ok(());
         }
-        // An error changes nothing here: `hurt` looks at how far the replay came.
+        // Errors can be ignored: the status below depends on how far the replay got.
         let _ = damaged_log::apply_undamaged_entries(group).await;
         let stop = format!(
-            "{why}; stop the server, and `minikv recover --group {}` says what would be lost",
+            "{why}; stop the server and run `minikv recover --group {}` to see what would be lost",
             group.id.0
         );
         group.set_status(group.status_when_damaged(&stop));
         return Ok(());
     }
     let raft = match group.start_raft().await {
-        // The other groups of this node serve, and this member is repaired.
+        // The node's other groups serve while this replica is repaired.
         Err(error) if group.peers.is_some() => {
             group.set_status(group.status_when_damaged(error));
             return Ok(());
@@ -398,7 +405,7 @@ pub(super) async fn start_group(group: &Arc<Group>, voters: &[NodeId]) -> Result
     }
     group.set_raft(Some(raft.clone()));
     if group.peers.is_some() {
-        // Nobody waits here until there is a leader: that takes a majority.
+        // Do not wait for a leader here: that needs a quorum.
         group.set_status(MemberStatus::Serving {
             single_voter: false,
         });
@@ -407,7 +414,8 @@ pub(super) async fn start_group(group: &Arc<Group>, voters: &[NodeId]) -> Result
     let asked = raft.campaign().await;
     asked.map_err(StartError::group(group.id))?;
     if let Err(error) = raft.wait_until_leader(damaged_log::START_TIMEOUT).await {
-        // An entry cannot be applied, for example because a run is damaged. The group stays readable.
+        // An entry cannot be applied, for example because an SSTable is damaged. The group stays
+        // readable.
         let why = group.replica.stop_reason();
         let why = why.unwrap_or_else(|| error.to_string());
         raft.stop().await;

@@ -1,4 +1,4 @@
-//! Why a node did not start. Each message says what to do.
+//! Startup errors. Each message says what to do.
 
 use std::error::Error;
 use std::io;
@@ -18,45 +18,44 @@ pub enum StartError {
     },
     /// There are files, but no `identity`.
     #[error(
-        "{dir} holds files but is no minikv data directory (no `identity` in it); choose an empty directory"
+        "{dir} is not empty and is not a minikv data directory (it has no `identity` file); choose an empty directory"
     )]
     Foreign {
         /// The data directory.
         dir: String,
     },
-    #[error("a restore into {dir} was cut short; run `minikv restore` again")]
+    #[error("a restore into {dir} was interrupted; run `minikv restore` again")]
     HalfRestored {
         /// The data directory.
         dir: String,
     },
-    /// There is no store yet, and not enough room for one.
+    /// There is not enough free space for a new store.
     #[error(
-        "{dir}: a new store takes {needed_mib} MiB and {free_mib} MiB are free; free some room, or choose another --data-dir"
+        "{dir}: a new store needs {needed_mib} MiB, but only {free_mib} MiB are free; free up space, or choose another --data-dir"
     )]
     NoRoom {
         /// The data directory.
         dir: String,
         /// For an unprivileged process.
         free_mib: u64,
-        /// What is reserved at once.
+        /// The space that is allocated up front.
         needed_mib: u64,
     },
     /// The directory is another node's.
     #[error(
-        "{dir} belongs to node {found} of another cluster or name; this is to be node {wanted}"
+        "{dir} belongs to node {found}, whose cluster or node ID does not match the requested node {wanted}"
     )]
     OtherNode {
         /// The data directory.
         dir: String,
-        /// The node that `identity` names.
+        /// The node ID in `identity`.
         found: u64,
-        /// The node that was to start.
+        /// The requested node ID.
         wanted: u64,
     },
-    /// A node of a cluster was to start without the others.
+    /// A cluster node was started as a standalone node.
     #[error(
-        "{dir} belongs to node {node} of a cluster and cannot be served without it: what the other nodes have written since \
-         would be missing. Start it as a node of its cluster; `node.pem` must be in the directory"
+        "{dir} belongs to node {node} of a cluster and cannot run standalone: it would miss newer writes of the other nodes. Start it as a node of its cluster; `node.pem` must be in the directory"
     )]
     InCluster {
         /// The data directory.
@@ -73,12 +72,12 @@ pub enum StartError {
         dir: String,
         /// `identity`, `boot`, `boots` or `hosted`.
         file: &'static str,
-        /// What was found.
+        /// A description of the damage.
         what: String,
     },
     /// Written by a newer version.
     #[error(
-        "{dir} has format {found}, this minikv knows up to {known}; run the newer minikv that wrote it"
+        "{dir} has format {found}, but this minikv supports formats up to {known}; run the newer minikv that wrote it"
     )]
     NewerFormat {
         /// The data directory.
@@ -88,12 +87,12 @@ pub enum StartError {
         /// The newest format that this version reads.
         known: u32,
     },
-    /// The disk refused.
+    /// A disk operation failed.
     #[error("{what}")]
     Io {
         /// Step and path.
         what: String,
-        /// The disk's answer.
+        /// The underlying error.
         #[source]
         cause: io::Error,
     },
@@ -113,25 +112,25 @@ pub enum StartError {
     },
     /// The engine was left out when this program was built.
     #[error(
-        "this minikv was built without the rocksdb engine; build it with `--features rocksdb`, or choose another --engine (the data stays as it is)"
+        "this minikv was built without the rocksdb engine; build it with `--features rocksdb`, or choose another --engine (the data is unchanged)"
     )]
     NotBuilt,
-    /// Rows of a group, or the table of places, cannot be read.
+    /// A group's rows or the location index cannot be read.
     #[error("the state cannot be read: {of}: {cause}")]
     State {
         /// The group, or `places`.
         of: String,
-        /// What the engine says.
+        /// The engine's error.
         #[source]
         cause: Box<dyn Error + Send + Sync>,
     },
-    /// The log was purged up to a checkpoint that is not there.
+    /// The log was purged up to a checkpoint that is missing.
     #[error(
-        "the state cannot be read: {0}: the newest checkpoint is older than what the log has forgotten; a run or manifest is missing"
+        "the state cannot be read: {0}: the log was purged beyond the newest checkpoint; an SSTable or manifest is missing"
     )]
     CheckpointMissing(GroupId),
-    /// A group did not come up.
-    #[error("group {group} did not come up: {cause}")]
+    /// A group failed to start.
+    #[error("group {group} failed to start: {cause}")]
     Group {
         /// The group.
         group: GroupId,

@@ -1,4 +1,4 @@
-//! What a node tells of itself: health, status, counters.
+//! A node's health, status and counters.
 
 use std::sync::atomic::Ordering;
 
@@ -16,14 +16,14 @@ use crate::state::read;
 use crate::types::Usage;
 use crate::types::lifecycle::LifecycleCounts;
 
-/// What `status` shows.
+/// The data that `status` shows.
 #[derive(Clone, Debug)]
 pub struct NodeStatus {
     pub node_id: u64,
-    /// Number of this start.
+    /// The boot number.
     pub boot: u64,
     pub groups: Vec<GroupStatus>,
-    /// Damage on this disk: a line each, with what is refused because of it.
+    /// Damage on this disk, one line each, with the operations that fail because of it.
     pub damage: Vec<String>,
     /// Damage that was repaired since the start.
     pub repaired: Vec<String>,
@@ -31,7 +31,7 @@ pub struct NodeStatus {
     pub replayed: u64,
     /// Capacity and free space of the file system. A gateway has none.
     pub disk: Option<Space>,
-    /// Whether new bytes are accepted; false: 507 until there is room again.
+    /// Whether new data is accepted. If false, writes get 507 until space is free again.
     pub room: bool,
     /// The disk is stalled: its oldest unfinished fsync is older than 2 s.
     pub stalled: bool,
@@ -39,7 +39,7 @@ pub struct NodeStatus {
     pub log_bytes: u64,
     /// Bytes in log segments that are still needed.
     pub log_live_bytes: u64,
-    /// What lifecycle rules have done since the start.
+    /// Lifecycle actions since the start.
     pub lifecycle: LifecycleCounts,
     /// Background jobs, sorted by name.
     pub jobs: Vec<JobStatus>,
@@ -49,7 +49,7 @@ pub struct NodeStatus {
 #[derive(Clone, Debug)]
 pub struct GroupStatus {
     pub id: GroupId,
-    /// It answers.
+    /// The group is serving.
     pub ready: bool,
     /// This node leads it.
     pub leads: bool,
@@ -59,9 +59,9 @@ pub struct GroupStatus {
     pub applied: u64,
     /// Index of the newest durable checkpoint.
     pub checkpoint: u64,
-    /// What all its buckets use.
+    /// The total usage of its buckets.
     pub usage: Usage,
-    /// Why it does not answer, or only reads.
+    /// Why it is unavailable or read-only.
     pub trouble: Option<String>,
 }
 
@@ -75,7 +75,7 @@ pub struct ReplicaStatus {
     pub term: u64,
     /// Last applied index.
     pub applied: u64,
-    /// Of all rows at that index.
+    /// The digest of all rows at that index.
     pub digest: u128,
     /// Snapshots of other members that were installed since the process started.
     pub installs: u64,
@@ -100,7 +100,7 @@ pub struct NodeMetrics {
     pub overlay_bytes: u64,
     /// Bytes that checkpoints and merges wrote, of all groups.
     pub rows_written: BytesWritten,
-    /// Bytes that checkpoints and merges of the table of places wrote.
+    /// Bytes that checkpoints and merges of the location index wrote.
     pub places_written: BytesWritten,
     /// Bytes of items that compaction moved.
     pub compaction_moved: u64,
@@ -108,7 +108,7 @@ pub struct NodeMetrics {
 }
 
 impl Node {
-    /// What `/readyz` looks at, by name, with the reason where something is wrong.
+    /// The named checks of `/readyz`, with the reason for each failure.
     pub fn checks(&self) -> Vec<(&'static str, Result<(), String>)> {
         let groups = self.router.groups.all().map(|group| {
             let trouble = trouble(&group);
@@ -116,11 +116,11 @@ impl Node {
         });
         let room = match self.log.room().above_soft_mark() {
             true => Ok(()),
-            false => Err("the disk is nearly full: only deletes are taken".to_owned()),
+            false => Err("the disk is nearly full: only deletes are accepted".to_owned()),
         };
         let disk = match self.log.is_stalled() {
             false => Ok(()),
-            true => Err("the disk does not finish its fsyncs".to_owned()),
+            true => Err("the disk is stalled: fsyncs are not completing".to_owned()),
         };
         let running = match self.stopping.load(Ordering::Acquire) {
             false => Ok(()),
@@ -144,8 +144,8 @@ impl Node {
         checks
     }
 
-    /// Whether every group answers and the disk writes in time (`/readyz`), or why not. A full disk still reads and deletes: that
-    /// alone does not make a node unready.
+    /// Whether every group is serving and the disk is not stalled (`/readyz`), or why not. A full
+    /// disk alone does not make a node unready, because reads and deletes still work.
     pub fn ready(&self) -> Result<(), String> {
         let checks = self.checks().into_iter();
         checks
@@ -153,8 +153,8 @@ impl Node {
             .try_for_each(|(_, check)| check)
     }
 
-    /// Why this node takes part in nothing and answers nothing: its disk is an old copy or another one, or the node was removed from
-    /// the cluster.
+    /// Why this node neither participates nor serves requests: its disk is an old copy or the wrong
+    /// disk, or the node was removed from the cluster.
     pub fn refused(&self) -> Option<String> {
         let refused = self.transport.as_ref()?.boots().exclusion();
         refused.or_else(|| self.exclusion.reason())
@@ -271,12 +271,12 @@ impl Node {
 /// A repaired file, as `status` shows it.
 fn line(of: &dyn std::fmt::Display, file: &RepairedFile) -> String {
     format!(
-        "{of}: {}: {}; written again from its twin",
+        "{of}: {}: {}; restored from its mirror copy",
         file.file, file.what
     )
 }
 
-/// Why a group does not read and write.
+/// Why a group cannot serve both reads and writes.
 fn trouble(group: &Group) -> Option<String> {
     match group.status() {
         MemberStatus::Serving { .. } => None,

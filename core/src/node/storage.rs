@@ -1,10 +1,13 @@
-//! What all groups of a node share on its disk: the log, the table of places, caches and budgets. Opens the engine of each group.
+//! Storage that all groups of a node share: the log, the location index, caches and budgets. Opens
+//! each group's engine.
 //!
 //! Always true:
-//! * a store that existed before and is missing now is damage, never taken for a new one: next to a log there must be a table of
-//!   places, and a group whose log was purged must have its checkpoint;
-//! * a node without peers does not open a log that has lost votes or entries with a segment, so the file can still be put back;
-//! * what the log holds behind the last durable table of places is recorded in the table again, before anything reads it.
+//! * a store that existed and is now missing counts as damage, never as a new store: a log must
+//!   have a location index, and a group whose log was purged must have its checkpoint;
+//! * a node without peers does not open a log that has lost votes or entries with a segment, so the
+//!   file can still be put back;
+//! * log items newer than the last durable location index are added to the index again before
+//!   anything reads it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -44,7 +47,7 @@ use crate::replica::snapshot_receiver::SnapshotDir;
 use crate::replica::{CheckpointLimits, Mark, Replica};
 use crate::store::{Store, UncheckedItems};
 
-/// So that merges leave the disk to requests.
+/// Limits merges, to leave disk bandwidth for requests.
 const MERGE_BYTES_PER_SECOND: u64 = 64 << 20;
 
 pub(super) fn checkpoint_limits(options: &NodeOptions) -> CheckpointLimits {
@@ -55,7 +58,8 @@ pub(super) fn checkpoint_limits(options: &NodeOptions) -> CheckpointLimits {
     }
 }
 
-/// The overlays' budget on a file system of this capacity. Two budgets are kept free: on a small disk they must not be most of it.
+/// The memtable budget for a file system of this capacity. Twice the budget is kept free, which
+/// must not be most of a small disk.
 fn overlay_bytes(options: &NodeOptions, capacity: u64) -> u64 {
     let wanted = options.limits.overlay_bytes as u64;
     wanted.min(capacity / 64).max(1 << 20)
@@ -75,11 +79,11 @@ fn log_options(options: &NodeOptions, overlay: u64) -> LogOptions {
     }
 }
 
-/// Refuses to make a store where its first segments have no room.
+/// Fails if there is not enough free space for the first segments of a new store.
 pub(super) fn check_room_for_new(disk: &dyn Disk, options: &NodeOptions) -> Result<(), StartError> {
     let dir = &options.data_dir;
     let space = disk.space(dir);
-    let space = space.map_err(StartError::io("look at the room", dir))?;
+    let space = space.map_err(StartError::io("check the free space", dir))?;
     let overlay = overlay_bytes(options, space.capacity);
     let needed = log_options(options, overlay).room_for_new(space.capacity);
     match space.free >= needed {
@@ -98,10 +102,11 @@ pub(super) struct Storage {
     cache: Arc<BlockCache>,
     pub budget: Arc<OverlayBudget>,
     pub merger: Arc<Merger>,
-    /// What recovery found in the log.
+    /// The result of log recovery.
     pub recovered: Recovered,
     pub disk: Arc<dyn Disk>,
-    /// What requests of this process use, by group. It outlives the members that come and go.
+    /// The items that this process's requests use, by group. Outlives the replicas, which come and
+    /// go.
     leader_memories: Mutex<BTreeMap<GroupId, Arc<LeaderMemory>>>,
 }
 
@@ -126,7 +131,7 @@ impl Storage {
         let space = env
             .disk
             .space(dir)
-            .map_err(StartError::io("look at the room", dir))?;
+            .map_err(StartError::io("check the free space", dir))?;
         let overlay = overlay_bytes(options, space.capacity);
         let cache = Arc::new(BlockCache::new(limits.block_cache_bytes));
         let budget = OverlayBudget::new(overlay as usize);
@@ -136,7 +141,7 @@ impl Storage {
             disk: env.disk.clone(),
             dir: dir.join("places"),
             twins: true,
-            // The table is made before the log: a log without a table has lost it.
+            // The index is created before the log, so a log without an index has lost it.
             if_missing: match has_log(&*env.disk, &log_dir) {
                 true => IfMissing::Fail,
                 false => IfMissing::Create,
@@ -183,9 +188,9 @@ impl Storage {
             None => follow_log(&places, &recovered).await,
         };
         if let Err(error) = followed {
-            // The caller may remove the directory: no task of the log writes there any more.
+            // The caller may remove the directory, so no log task may still write to it.
             if let Err(error) = log.close().await {
-                tracing::debug!(%error, "the log was not closed in order");
+                tracing::debug!(%error, "the log was not closed cleanly");
             }
             return Err(StartError::state("places")(error));
         }
@@ -202,7 +207,7 @@ impl Storage {
         }
         for damage in &recovered.damage {
             match damage.scope {
-                // If the item lies elsewhere by now, or nowhere, only these bytes are damaged.
+                // If the item has since been moved or deleted, only these bytes are damaged.
                 DamageScope::Item(item) if is_place_of(&store, &item, damage) => {
                     store.damage.note_item(item, damage.to_string());
                 }
@@ -221,7 +226,7 @@ impl Storage {
         })
     }
 
-    /// The one memory that all `Group`s of this id share.
+    /// The `LeaderMemory` that all `Group`s with this ID share.
     pub(super) fn leader_memory(&self, group: GroupId) -> Arc<LeaderMemory> {
         let mut memories = self.leader_memories.lock();
         let memory = memories.entry(group);
@@ -321,7 +326,7 @@ impl Storage {
     }
 }
 
-/// Takes back what the table of places has of entries and batches that the log has lost.
+/// Removes the locations of entries and batches that the log has lost.
 async fn follow_log(places: &Places, recovered: &Recovered) -> Result<(), EngineError> {
     for truncated in &recovered.truncated {
         places.remove_if(&truncated.item, truncated.place)?;
@@ -337,7 +342,7 @@ async fn follow_log(places: &Places, recovered: &Recovered) -> Result<(), Engine
     places.rewind(ends).await
 }
 
-/// Whether the table of places names the damaged bytes as the item's place.
+/// Whether the location index points to the damaged bytes for this item.
 pub(super) fn is_place_of(store: &Store, item: &Item, damage: &Damage) -> bool {
     let place = store.places.get(item);
     let at = (damage.stream, damage.position);

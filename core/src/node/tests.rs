@@ -122,7 +122,7 @@ pub(super) async fn keys(kv: &Kv, bucket: &Bucket) -> Vec<String> {
 
 /// Small, large, empty and multipart objects are read back, and again after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_put_is_there_after_a_restart() {
+async fn objects_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let options = options(dir.path());
     let node = start(&options).await;
@@ -270,9 +270,10 @@ async fn what_was_put_is_there_after_a_restart() {
     stop(node).await;
 }
 
-/// A transaction over several groups writes everything or nothing. A failed check is named.
+/// A transaction across several groups writes everything or nothing. The error identifies a failed
+/// check.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_over_several_groups_happen_together() {
+async fn transaction_across_groups_is_atomic() {
     use crate::kv::{Change, Check, Must, TransactWrite};
     let dir = tempfile::tempdir().unwrap();
     let node = start(&options(dir.path())).await;
@@ -330,7 +331,7 @@ async fn writes_over_several_groups_happen_together() {
     assert_eq!(get(&kv, &bucket, &all[9]).await, "three");
     assert_eq!(find(&kv, &bucket, &all[10]).await, None);
     assert_eq!(keys(&kv, &bucket).await.len(), 19);
-    // The answer comes with the decision. The groups carry it out a moment later.
+    // The response is sent once the transaction is decided. The groups apply it slightly later.
     for _ in 0..6000 {
         if kv.usage(&bucket).await.unwrap().reserved == 0 {
             break;
@@ -343,14 +344,15 @@ async fn writes_over_several_groups_happen_together() {
     stop(node).await;
 }
 
-/// As below `/proc/self/cwd`, an automounter or a squashfs image. Here, directories of procfs lie above it.
+/// Happens below `/proc/self/cwd`, an automounter or a squashfs image. Here, the ancestors are
+/// procfs directories.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
     reason = "a real directory, seen from outside"
 )]
-async fn a_data_directory_below_others_that_cannot_be_fsynced_starts() {
+async fn node_starts_when_ancestor_directories_cannot_be_fsynced() {
     use std::os::fd::AsRawFd;
     let dir = tempfile::tempdir().unwrap();
     let open = std::fs::File::open(dir.path()).unwrap();
@@ -359,9 +361,10 @@ async fn a_data_directory_below_others_that_cannot_be_fsynced_starts() {
     assert!(dir.path().join("data/identity").exists());
 }
 
-/// Open uploads are invisible to most clients, so they do not hold a bucket. A sweep gives their room back.
+/// Open uploads are invisible to most clients, so they do not block deleting a bucket. A sweep
+/// reclaims their space.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bucket_is_deleted_with_its_open_uploads() {
+async fn bucket_is_deleted_with_its_open_uploads() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(&options(dir.path())).await;
     let kv = node.kv();
@@ -393,7 +396,8 @@ async fn a_bucket_is_deleted_with_its_open_uploads() {
     stop(node).await;
 }
 
-/// Clients write to a bucket that is being deleted: in the end object and bucket are both there, or both gone.
+/// Clients write to a bucket that is being deleted. In the end, object and bucket either both exist
+/// or are both gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleting_a_bucket_never_loses_an_acknowledged_object() {
     let dir = tempfile::tempdir().unwrap();
@@ -440,7 +444,7 @@ async fn deleting_a_bucket_never_loses_an_acknowledged_object() {
             Err(error) => panic!("{error}"),
         }
     }
-    println!("{deleted_buckets} deleted, {lost_races} writers told so");
+    println!("{deleted_buckets} buckets deleted, {lost_races} writes rejected");
     drop(kv);
     stop(node).await;
 }

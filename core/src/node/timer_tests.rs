@@ -1,4 +1,5 @@
-//! Keys with times to live on simulated nodes: never gone early, whatever clocks and leaders do, and gone soon after.
+//! Keys with a TTL on simulated nodes. They never expire early, whatever clocks and leaders do, and
+//! expire soon after their TTL.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::types::{
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MS: i64 = 3_600_000;
-/// How much later than its time a key may go.
+/// How long after its TTL a key may still exist.
 const SOON: Duration = Duration::from_millis(300);
 
 fn name(key: &str) -> Bytes {
@@ -44,7 +45,7 @@ async fn is_there(kv: &Kv, bucket: &Bucket, key: &str) -> bool {
     found.await.unwrap().is_some()
 }
 
-/// How long after `since` the key went.
+/// How long after `since` the key expired.
 async fn gone_after(kv: &Kv, bucket: &Bucket, key: &str, since: Instant) -> Duration {
     while is_there(kv, bucket, key).await {
         assert!(since.elapsed() < 600 * SECOND, "{key} stays");
@@ -60,7 +61,7 @@ fn assert_soon(took: Duration, ttl: Duration) {
 }
 
 #[test]
-fn a_lock_is_there_for_as_long_as_it_was_renewed() {
+fn lock_exists_for_as_long_as_it_is_renewed() {
     run(1, async {
         let disk = sim_tests::disk(1);
         let node = Node::start(disk.env(), sim_tests::options()).await.unwrap();
@@ -74,7 +75,7 @@ fn a_lock_is_there_for_as_long_as_it_was_renewed() {
             matches!(taken, Err(KvError::Refused(Refusal::PreconditionFailed))),
             "{taken:?}"
         );
-        // NTP sets the clock, in the middle of it.
+        // NTP steps the clock while the lock is held.
         set_wall_offset_ms(HOUR_MS);
         let mut renewed = began;
         for _ in 0..5 {
@@ -102,7 +103,7 @@ fn a_lock_is_there_for_as_long_as_it_was_renewed() {
         let next = lock(&kv, &bucket, "lock", ttl).await.unwrap();
         assert!(next > mine, "a fencing token only grows");
 
-        // A thousand at once, and one that stays.
+        // A thousand keys expire at once, and one remains.
         let began = clock::now();
         let many = (0..1_000).map(|number| {
             let (kv, bucket) = (&kv, &bucket);
@@ -121,9 +122,9 @@ fn a_lock_is_there_for_as_long_as_it_was_renewed() {
     });
 }
 
-/// Nobody knows how long the machine was off. So the time begins again, and is not forgotten.
+/// The downtime is unknown, so the TTL restarts. It is not lost.
 #[test]
-fn a_restart_gives_every_key_its_whole_time_again() {
+fn restart_resets_every_ttl() {
     run(2, async {
         let disk = sim_tests::disk(2);
         let node = Node::start(disk.env(), sim_tests::options()).await.unwrap();
@@ -143,7 +144,7 @@ fn a_restart_gives_every_key_its_whole_time_again() {
 }
 
 #[test]
-fn a_lock_outlives_the_leader_that_counted_its_time() {
+fn lock_survives_leader_changes() {
     run(3, async {
         let old = Some(super::ClusterVersion::FIRST);
         let nodes = Nodes::start(3, 3, |_| {}, |new| new.max_initial_version = old).await;

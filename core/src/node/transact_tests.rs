@@ -1,4 +1,4 @@
-//! Transactions where something stands in their way: a full disk, a quota, their own size.
+//! Transactions that hit a limit: a full disk, a quota or their own size.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -35,14 +35,14 @@ async fn start(disk: &SimDisk) -> Arc<Node> {
     Node::start(disk.env(), options()).await.unwrap()
 }
 
-/// So many keys that lie in one group.
+/// Returns `count` keys in one group.
 fn in_one_group(bucket: &Bucket, count: usize) -> Vec<Bytes> {
     let all = (0..).map(|number| Bytes::from(format!("one-{number}")));
     let chosen = all.filter(|key| VShard::of(bucket.id, key).0.is_multiple_of(2));
     chosen.take(count).collect()
 }
 
-/// So many keys, which lie in both groups.
+/// Returns `count` keys, spread over both groups.
 fn in_both_groups(bucket: &Bucket, count: usize) -> Vec<Bytes> {
     let of = |rest: u8| {
         let all = (0..).map(move |number| Bytes::from(format!("both-{number}")));
@@ -76,9 +76,9 @@ fn is_too_large(answer: &Answer) -> bool {
     matches!(answer, Err(KvError::Refused(Refusal::Unsupported(_))))
 }
 
-/// A client that is told "try again" would do so for ever.
+/// With a retryable error, the client would retry forever.
 #[test]
-fn a_transaction_that_is_too_large_is_refused_for_good() {
+fn oversized_transaction_is_rejected_permanently() {
     run(1, async {
         let disk = sim_tests::disk(1);
         let node = start(&disk).await;
@@ -109,9 +109,9 @@ fn a_transaction_that_is_too_large_is_refused_for_good() {
     });
 }
 
-/// On a nearly full disk nothing is written, in one group or in several, and everything can be deleted.
+/// A nearly full disk rejects writes, in one group or several, but allows all deletes.
 #[test]
-fn a_full_disk_takes_transactions_that_only_delete() {
+fn full_disk_accepts_delete_only_transactions() {
     run(2, async {
         let disk = sim_tests::disk(2);
         disk.set_capacity(256 << 20);
@@ -138,9 +138,9 @@ fn a_full_disk_takes_transactions_that_only_delete() {
     });
 }
 
-/// The bucket was looked up before; a hundred transactions a second must not ask group 0 again for each of their keys.
+/// The bucket was already looked up. Transactions must not query group 0 again for each key.
 #[test]
-fn a_transaction_reads_nothing_of_group_0() {
+fn transaction_does_not_read_group_0() {
     run(3, async {
         let disk = sim_tests::disk(3);
         let node = start(&disk).await;
@@ -154,7 +154,7 @@ fn a_transaction_reads_nothing_of_group_0() {
             put_all(&kv, &bucket, &keys, 10).await.unwrap();
             assert_eq!(rows_read() - before, 0);
         }
-        // After a change of the bucket, its facts are read once.
+        // After a bucket change, the bucket state is read once.
         let changed = |bucket: &mut Bucket| bucket.settings = Bytes::from_static(b"new");
         kv.change_bucket("b", changed).await.unwrap();
         for keys in [in_one_group(&bucket, 20), in_both_groups(&bucket, 20)] {
@@ -167,9 +167,10 @@ fn a_transaction_reads_nothing_of_group_0() {
     });
 }
 
-/// A large value takes room on the disk and of the quota. If it is not committed, both are free at once, and not ten minutes later.
+/// A large value uses disk space and quota. If it is not committed, both are freed at once, not ten
+/// minutes later.
 #[test]
-fn a_refused_transaction_leaves_no_staged_value_behind() {
+fn rejected_transaction_leaves_no_staged_value() {
     run(4, async {
         let disk = sim_tests::disk(4);
         let node = start(&disk).await;
@@ -184,7 +185,7 @@ fn a_refused_transaction_leaves_no_staged_value_behind() {
                 writes.push(write(&bucket, key, change));
             }
             assert!(kv.usage(&bucket).await.unwrap().reserved >= 600_000);
-            // The group of the check refuses; the other one has prepared its part.
+            // The group with the check rejects the transaction; the other has prepared its part.
             let check = Check {
                 bucket: bucket.clone(),
                 key: keys[1].clone(),
@@ -203,8 +204,8 @@ fn a_refused_transaction_leaves_no_staged_value_behind() {
     });
 }
 
-/// The room of a limited bucket lies in shares with its groups. A transaction gets what it needs as long as there is any, then it is told that
-/// the quota is used up.
+/// A bucket's quota is divided into shares among its groups. Transactions succeed while any quota
+/// remains, and then fail with a quota error.
 #[test]
 fn transactions_use_a_quota_up_to_its_last_byte() {
     run(5, async {
@@ -235,14 +236,15 @@ fn transactions_use_a_quota_up_to_its_last_byte() {
                 .iter()
                 .map(|key| write(&bucket, key, Change::Delete));
             kv.transact(Vec::new(), deletes.collect()).await.unwrap();
-            // The answer comes with the decision. The groups carry it out a moment later.
+            // The response is sent once the transaction is decided. The groups apply it slightly
+            // later.
             clock::sleep(Duration::from_secs(1)).await;
             put_all(&kv, &bucket, &keys[24..], 1000).await.unwrap();
             clock::sleep(Duration::from_secs(1)).await;
             let usage = kv.usage(&bucket).await.unwrap();
             assert_eq!((usage.objects, usage.bytes), (24, 24_000));
         }
-        // Elsewhere there is room.
+        // Other buckets are not affected.
         let bucket = make_bucket(&kv, "free").await;
         put(&kv, &bucket, "key", Bytes::from_static(b"value")).await;
         assert_eq!(get(&kv, &bucket, "key").await, "value");

@@ -1,22 +1,25 @@
-//! Questions between nodes and their answers, over `env::net`. Its lanes carry all groups.
+//! RPCs between nodes, over `env::net`. All groups share its lanes (traffic classes).
 //!
 //! ```text
 //!   group ── ask ──> lane, number, wait ── message ──> │net│ ──> the peer's `answers` ── reply, on the same lane ──┐
-//!     <── the answer, or an error in time <── number found <── │net│ <─────────────────────────────────────────────┘
+//!     <── the response, or a timeout error <── number found <── │net│ <─────────────────────────────────────────────┘
 //! ```
 //! Always true:
-//! * every question ends: with the answer, or with an error after its timeout. Silence is never an answer. The timeout includes
-//!   the wait for room on a full lane;
-//! * nobody goes on looking something up for a question that has timed out. Work that changes this node is finished all the same;
-//! * a reply reaches only the run that asked, and only once: a number belongs to one run, and the reply names the run;
-//! * a message is dropped if it cannot be read, comes from another cluster, or from an older run of its sender than the newest
-//!   known one;
-//! * a question that this build does not know is answered so;
-//! * a proposal that is delivered twice is heard once (`heard`), and only by the run that it was sent to;
-//! * a removed node is told that it was removed, and nothing else of it is heard. The same goes for a node that was given up when the
-//!   cluster lost its majority.
+//! * every request ends with a response or, after its timeout, an error. Silence is never taken as
+//!   a response. The timeout includes waiting on a full lane;
+//! * read-only work stops when its request times out. Work that changes this node is still
+//!   completed;
+//! * a response reaches only the boot that sent the request, and only once: request numbers are per
+//!   boot, and the response carries the boot;
+//! * a message is dropped if it cannot be decoded, comes from another cluster, or comes from an
+//!   older boot of its sender than the newest known one;
+//! * a request that this build does not know gets a response that says so;
+//! * a proposal that is delivered twice is handled once (`heard`), and only by the boot that it was
+//!   sent to;
+//! * a removed node is told that it was removed, and its messages are otherwise ignored. The same
+//!   applies to a node that was given up when the cluster lost its quorum.
 //!
-//! Elsewhere: what this node answers (`answers`), whose boot is confirmed (`boot::exchange`).
+//! Elsewhere: request handlers (`answers`), boot confirmation (`boot::exchange`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,13 +48,14 @@ use crate::ids::{GroupId, NodeId};
 use crate::replica::peers::{PeerError, Peers};
 use crate::state::cluster_version::ClusterVersion;
 
-/// For the answer to a question that does not say how long it waits.
+/// For requests that do not specify a timeout.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// This node's end of the network.
 pub(super) struct Transport {
     inner: Arc<Inner>,
-    /// Receive messages and ask peers to confirm this boot, from the first moment to the last.
+    /// Tasks that receive messages and request boot confirmations, for the transport's whole
+    /// lifetime.
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// Peers that are asked to confirm this boot.
     introduced: Mutex<BTreeSet<NodeId>>,
@@ -66,7 +70,7 @@ pub(super) struct Inner {
     next_number: AtomicU64,
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<reply::What>>>,
     heard: Mutex<HeardProposals>,
-    /// The members of this node that answer; `None` until the groups are open.
+    /// The replicas that serve requests on this node; `None` until the groups are open.
     pub(super) groups: RwLock<Option<Arc<Registry>>>,
     pub(super) service: RwLock<Option<Arc<dyn NodeService>>>,
     pub(super) cluster_cache: Arc<ClusterCache>,
@@ -108,7 +112,8 @@ impl Transport {
         transport
     }
 
-    /// Asks these peers, too, to confirm this boot. A gateway has none to confirm, and tells them that it is there.
+    /// Also requests boot confirmation from these peers. A gateway has no boot to confirm, and
+    /// sends greetings instead.
     pub(super) fn introduce_to(&self, peers: impl IntoIterator<Item = NodeId>) {
         let mut introduced = self.introduced.lock();
         for peer in peers {
@@ -130,13 +135,13 @@ impl Transport {
         Arc::new(Asking(self.inner.clone()))
     }
 
-    /// Answers for these groups from now on.
+    /// Starts serving requests for these groups.
     pub(super) fn serve(&self, groups: Arc<Registry>, service: Arc<dyn NodeService>) {
         *self.inner.groups.write() = Some(groups);
         *self.inner.service.write() = Some(service);
     }
 
-    /// Tells the network where the peers are, and which keys they have.
+    /// Passes the peers' addresses and keys to the network layer.
     pub(super) fn tell_network(&self) {
         let known = self.inner.cluster_cache.known();
         let addresses = self.inner.boots.addresses();
@@ -163,8 +168,8 @@ impl Transport {
             });
             peer.key = node.join.clone();
         }
-        // Nobody dials a node that was given up. But it may connect: otherwise it would not learn of that, and several such nodes could
-        // go on as a cluster of their own.
+        // A node that was given up is never dialed, but it may connect. Otherwise it would not find
+        // out, and several such nodes could continue as a separate cluster.
         let given_up = known.nodes.values();
         for node in given_up.filter(|node| recovered.refuses(NodeId(node.id))) {
             let peer = KnownPeer {
@@ -185,7 +190,7 @@ impl Transport {
         &self.inner.boots
     }
 
-    /// The node stops: nobody is answered any more.
+    /// Stops serving requests, for shutdown.
     pub(super) fn close(&self) {
         *self.inner.groups.write() = None;
         *self.inner.service.write() = None;
@@ -211,25 +216,25 @@ impl Inner {
 
     fn receive(self: &Arc<Self>, from: NodeId, message: Bytes) {
         let Ok(message) = peer::Message::decode(message) else {
-            tracing::warn!(from = from.0, "a message that cannot be read was dropped");
+            tracing::warn!(from = from.0, "dropped a message that could not be decoded");
             return;
         };
         if message.cluster != self.cluster || message.from != from.0 {
-            tracing::warn!(from = from.0, "a message of another cluster was dropped");
+            tracing::warn!(from = from.0, "dropped a message from another cluster");
             return;
         }
         match message.content {
-            // Questions about boots are answered: that is how an older run learns that it is one.
+            // Boot requests are still served: that is how an older boot learns that it is outdated.
             Some(content)
                 if self.boots.is_outdated(from, message.boot) && !asks_about_boots(&content) =>
             {
-                tracing::debug!(from = from.0, "a message of an older run was dropped");
+                tracing::debug!(from = from.0, "dropped a message from an older boot");
             }
             Some(Content::Ask(peer::Ask {
                 what: Some(ask::What::Propose(_)),
                 ..
             })) if !self.heard.lock().is_new(from, message.boot, message.number) => {
-                tracing::debug!(from = from.0, "a proposal that came before was dropped");
+                tracing::debug!(from = from.0, "dropped a duplicate proposal");
             }
             Some(Content::Ask(peer::Ask {
                 group,
@@ -249,26 +254,27 @@ impl Inner {
                 if self.boots.refuses(from)
                     || self.cluster_cache.with(|known| known.is_gone(from)) =>
             {
-                tracing::debug!(from = from.0, "an answer of a removed node was dropped");
+                tracing::debug!(from = from.0, "dropped a response from a removed node");
             }
-            // Nobody asks it anything. It could guess the number of a question to a node, and grant a vote in its place.
+            // Gateways are never sent requests. One could guess the number of a request to a node,
+            // and grant a vote on that node's behalf.
             Some(Content::Reply(_)) if from.is_gateway() => {
-                tracing::warn!(from = from.0, "an answer of a gateway was dropped");
+                tracing::warn!(from = from.0, "dropped a response from a gateway");
             }
             Some(Content::Reply(peer::Reply { what: Some(what) })) => {
                 let own = self.boots.own().number;
                 let is_ours =
                     crate::planted!("reply-to-another-run", true, message.asked_in_boot == own);
                 if is_ours && let Some(waiting) = self.waiting.lock().remove(&message.number) {
-                    // The question may have timed out this moment.
+                    // The request may have just timed out.
                     let _ = waiting.send(what);
                 }
             }
-            _ => tracing::warn!(from = from.0, "a message without content was dropped"),
+            _ => tracing::warn!(from = from.0, "dropped a message without content"),
         }
     }
 
-    /// A gateway says that it is there.
+    /// Handles a gateway's greeting.
     pub(super) fn greeted(&self, from: NodeId, greet: peer::Greet) -> reply::What {
         let gone = self.gateways.forget_silent();
         if !gone.is_empty() {
@@ -287,7 +293,7 @@ impl Inner {
         })
     }
 
-    /// If there is no answer in time, or it cannot be sent, the peer's question times out.
+    /// If the response is late or cannot be sent, the peer's request times out.
     async fn answer_in_time(
         self: Arc<Self>,
         question: Question,
@@ -305,7 +311,7 @@ impl Inner {
         let answer = async {
             match what {
                 Some(what) => self.answer(from, boot, group, what).await,
-                // A newer build asks. It must not wait for its timeout.
+                // A request from a newer build. Respond, so that it does not wait for its timeout.
                 None => answers::not_known_here(self.node),
             }
         };
@@ -320,7 +326,7 @@ impl Inner {
         message.content = Some(Content::Reply(peer::Reply { what: Some(what) }));
         let sent = clock::timeout_at(deadline, self.send(from, lane, &mut message, deadline)).await;
         if let Ok(Err(error)) = sent {
-            tracing::debug!(to = from.0, %error, "an answer was not sent");
+            tracing::debug!(to = from.0, %error, "could not send a response");
         }
     }
 
@@ -335,7 +341,7 @@ impl Inner {
         }
     }
 
-    /// Waits while the lane is full. A question tells the peer how long it may take.
+    /// Waits while the lane is full. A request carries its remaining timeout to the peer.
     async fn send(
         &self,
         to: NodeId,
@@ -353,19 +359,19 @@ impl Inner {
                 return sent;
             }
             self.net.room(to.0, lane).await;
-            // If others take the room first, the timeout must still be heard.
+            // Yield, so that the timeout can fire even if other senders keep filling the lane.
             task::yield_now().await;
         }
     }
 }
 
-/// A question that came from a peer.
+/// A request from a peer.
 struct Question {
     from: NodeId,
     number: u64,
-    /// The run that asks.
+    /// The sender's boot.
     boot: u64,
-    /// Until then the peer waits.
+    /// When the peer stops waiting.
     deadline: Instant,
 }
 
@@ -376,7 +382,7 @@ fn time_left(within_ms: u64) -> Duration {
     }
 }
 
-/// A reply takes the lane of its question.
+/// A response uses the same lane as its request.
 fn lane_of(what: &ask::What) -> Lane {
     use ask::What;
     match what {
@@ -390,7 +396,7 @@ fn lane_of(what: &ask::What) -> Lane {
     }
 }
 
-/// Whether the work for this question may stop anywhere, because it changes nothing here.
+/// Whether this request is read-only, so that its handler can be canceled at any point.
 fn only_looks_up(what: &ask::What) -> bool {
     use ask::What;
     matches!(
@@ -414,10 +420,10 @@ fn asks_about_boots(content: &Content) -> bool {
     )
 }
 
-/// What groups ask their peers through.
+/// The client through which groups send requests to their peers.
 struct Asking(Arc<Inner>);
 
-/// An entry among the waiting questions; removed when dropped.
+/// An entry in the table of pending requests; removed when dropped.
 struct Waiting {
     inner: Arc<Inner>,
     number: u64,
@@ -486,9 +492,9 @@ impl Peers for Asking {
             match answer {
                 Ok(Ok(Ok(reply::What::Failed(peer::Failed { why })))) => Err(failed(why)),
                 Ok(Ok(Ok(what))) => Ok(what),
-                Ok(Ok(Err(_))) => Err(failed("this node stops".to_owned())),
+                Ok(Ok(Err(_))) => Err(failed("this node is shutting down".to_owned())),
                 Ok(Err(not_sent)) => Err(failed(not_sent.to_string())),
-                Err(_) => Err(failed("no answer in time".to_owned())),
+                Err(_) => Err(failed("no response in time".to_owned())),
             }
         })
     }
@@ -506,7 +512,7 @@ mod tests {
     use crate::env::sim::{SimDisk, run};
     use crate::node::boot::number::BootHistory;
 
-    /// A network to one peer that never answers, and at times has no room.
+    /// A network with one peer that never responds, and whose send queue can be full.
     #[derive(Default)]
     struct Narrow {
         is_full: AtomicBool,
@@ -544,9 +550,10 @@ mod tests {
         Transport::start(net, 7, NodeId(1), boots, cache, gateways, [])
     }
 
-    /// The peer must know how long an answer is of use, also after the question has waited on this side.
+    /// The peer must know how long a response is useful, even if the request was queued on this
+    /// side.
     #[test]
-    fn a_question_waits_for_room_within_its_timeout_and_says_what_is_left_of_it() {
+    fn queued_request_carries_its_remaining_timeout() {
         run(1, async {
             let net = Arc::new(Narrow::default());
             let peers = transport(net.clone()).peers();
@@ -573,7 +580,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_that_finds_no_room_ends_in_its_time() {
+    fn request_on_a_full_lane_times_out() {
         run(1, async {
             let net = Arc::new(Narrow::default());
             net.is_full.store(true, Ordering::Relaxed);
@@ -588,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_cannot_answer_in_the_place_of_a_node() {
+    fn gateway_cannot_respond_on_behalf_of_a_node() {
         run(1, async {
             let net = Arc::new(Narrow::default());
             let transport = transport(net.clone());
@@ -610,15 +617,15 @@ mod tests {
                 transport.inner.receive(from, answer);
             }
             let Ok(reply::What::ReadAt(answer)) = asked.await.unwrap() else {
-                panic!("no answer");
+                panic!("no response");
             };
             assert_eq!(answer.outcome, Some(peer::read_at::Outcome::Index(5)));
         });
     }
 
-    /// Every run of a node numbers its requests from the same start.
+    /// Every boot of a node numbers its requests from the same start.
     #[test]
-    fn response_to_another_run_is_ignored() {
+    fn response_to_another_boot_is_ignored() {
         run(1, async {
             let net = Arc::new(Narrow::default());
             let transport = transport(net.clone());
@@ -647,7 +654,7 @@ mod tests {
         });
     }
 
-    /// An election must not wait until an object's bytes have gone out.
+    /// An election must not wait behind object data.
     #[test]
     fn votes_and_heartbeats_never_wait_behind_entries_or_frames() {
         use ask::What;

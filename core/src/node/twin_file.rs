@@ -1,4 +1,4 @@
-//! A small file that must not be lost: kept twice, checksummed, replaced whole.
+//! A small file that must not be lost: mirrored, checksummed and replaced as a whole.
 //!
 //! ```text
 //! magic (8) | format u32 | body length u32 | body | CRC32C of all before u32        big-endian
@@ -20,25 +20,27 @@ const HEAD: usize = 16;
 /// Bodies are tens of bytes; a longer length is damage.
 const MAX_BODY: usize = 64 << 10;
 
-/// What an intact copy holds.
+/// The content of an intact copy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Body {
     pub format: u32,
     pub bytes: Bytes,
 }
 
-/// What was read of the two copies.
+/// The result of reading both copies.
 #[derive(Debug)]
 pub(super) enum Found {
     /// Neither exists.
     Absent,
     /// At least one copy is intact.
     Intact {
-        /// One body, or two if the copies differ: a crash came between the two writes of a replacement.
+        /// One body, or two if the copies differ because of a crash between the two writes of a
+        /// replacement.
         bodies: Vec<Body>,
-        /// What is wrong with the other copy, in words for `status`.
+        /// The damage to the other copy, as text for `status`.
         damage: Option<String>,
-        /// The second copy was never written: a crash came between the two writes of the first version. That is no damage.
+        /// The second copy was never written, because of a crash between the two writes of the
+        /// first version. This is not damage.
         one_missing: bool,
     },
     /// There are copies, and none is intact.
@@ -103,7 +105,7 @@ impl TwinFile {
 
     /// Replaces both copies, one after the other. Durable when it returns.
     pub(super) async fn write(&self, disk: &dyn Disk, format: u32, body: &[u8]) -> io::Result<()> {
-        assert!(body.len() <= MAX_BODY, "a small file grew large");
+        assert!(body.len() <= MAX_BODY, "mirrored file exceeds the maximum body size");
         let bytes = self.encode(format, body);
         let [first, second] = self.paths();
         for (path, other) in [(&first, &second), (&second, &first)] {
@@ -125,7 +127,8 @@ impl TwinFile {
         Ok(())
     }
 
-    /// Writes one copy in the blocks that it has. `false`: a copy is missing, or these blocks are too few.
+    /// Overwrites one copy in its existing blocks. Returns `false` if a copy is missing or the
+    /// blocks are not enough.
     async fn overwrite(
         &self,
         disk: &dyn Disk,
@@ -167,7 +170,7 @@ impl TwinFile {
                 .map(u32::from_be_bytes)
         };
         if bytes.get(..8) != Some(&self.magic[..]) {
-            return Err("does not begin as it should".to_owned());
+            return Err("has an invalid magic number".to_owned());
         }
         let (Some(format), Some(len)) = (word(8), word(12)) else {
             return Err("is too short".to_owned());

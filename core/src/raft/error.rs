@@ -1,4 +1,4 @@
-//! Why openraft did not do what this node asked of it.
+//! Errors of this node's calls to openraft.
 
 use std::io;
 use std::sync::Arc;
@@ -13,35 +13,35 @@ use super::types::{RaftVote, Types};
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum RaftError {
     /// Another member leads the group, or none does.
-    #[error("no leader here")]
+    #[error("this node is not the leader")]
     NotLeader,
-    /// This node could not be confirmed as leader by a majority.
+    /// A majority did not confirm this node as leader.
     #[error("no leader with a majority: {0}")]
     NoQuorum(#[source] Box<LinearizableReadError<Types>>),
-    /// What was waited for may still happen.
+    /// The awaited event may still happen.
     #[error("{0}")]
     Timeout(&'static str),
-    /// Not done now, for instance because another membership change is under way.
+    /// Rejected for now, for instance because another membership change is in progress.
     #[error(transparent)]
     Refused(#[from] Box<ClientWriteError<Types>>),
     /// The group was not given its first members.
     #[error(transparent)]
     NotInitialized(#[from] Box<InitializeError<Types>>),
     /// Another leader was elected in the meantime. Nothing of its predecessor's snapshot was installed.
-    #[error("not taken from {from}: it is {now} by now")]
+    #[error("rejected a snapshot from {from}: the current vote is {now}")]
     NewerVote { from: RaftVote, now: RaftVote },
-    /// Asked to take over the leadership, this member had heard of a newer leader.
+    /// This member was asked to take over the leadership, but already knew of a newer leader.
     #[error(transparent)]
     TransferRefused(#[from] Box<TransferLeaderError<Types>>),
     /// The leader has found that this member lacks entries that it acknowledged.
     #[error("this member has lost log entries that it acknowledged")]
     LostEntries,
-    /// A message without a part that it must have, or one of another version.
+    /// A message that lacks a required field or is from another version.
     #[error(transparent)]
     Malformed(#[from] Arc<io::Error>),
     #[error(transparent)]
     Settings(#[from] Arc<ConfigError>),
-    /// openraft has ended on this node. What was under way may or may not have been committed.
+    /// openraft has stopped on this node. Commands in flight may or may not have been committed.
     #[error(transparent)]
     Stopped(#[from] Box<Fatal<Types>>),
 }
@@ -88,7 +88,7 @@ impl From<Failed<LinearizableReadError<Types>>> for RaftError {
     }
 }
 
-/// Of calls that openraft refuses only when it has ended.
+/// For calls that fail only if openraft has stopped.
 impl From<openraft::errors::RaftError<Types>> for RaftError {
     fn from(error: openraft::errors::RaftError<Types>) -> RaftError {
         error.unwrap_fatal().into()

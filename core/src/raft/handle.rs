@@ -2,7 +2,7 @@
 //!
 //! openraft's settings are here, with their reasons.
 //!
-//! Elsewhere: giving the leadership away (`transfer`).
+//! Elsewhere: leadership transfer (`transfer`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,15 +30,16 @@ use crate::ids::{GroupId, NodeId};
 use crate::replica::peers::{NoPeers, Peers};
 use crate::types::KvError;
 
-/// For an election, on disks that are not slow (`pace`). Each member draws its own, up to half as long again.
+/// The election timeout on fast disks (`pace`). Each member picks a random one, up to 1.5 times as
+/// long.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// What openraft says of a group.
+/// A group's status as reported by openraft.
 #[derive(Clone, Debug)]
 pub(crate) struct RaftStatus {
     pub leads: bool,
     pub term: u64,
-    /// Index of the newest checkpoint that openraft has heard of.
+    /// Index of the newest checkpoint known to openraft.
     pub snapshot: u64,
     pub voters: usize,
     /// Other nodes that get the log, learners included.
@@ -70,7 +71,7 @@ pub(crate) struct RaftHandle {
     pub(super) among: Option<Arc<AmongOthers>>,
 }
 
-/// What a member needs to answer the others.
+/// State that a member needs only if it has peers.
 pub(super) struct AmongOthers {
     pub log: RaftLog,
     pub pace: Arc<Pace>,
@@ -80,7 +81,8 @@ pub(super) struct AmongOthers {
     has_lost_entries: AtomicBool,
 }
 
-/// openraft's own text holds all its metrics, with times of the real clock, which no two simulated runs share.
+/// Replaces openraft's message, which includes all its metrics. They contain real clock times,
+/// which differ between simulated runs.
 fn not_reached(error: WaitError, what: &'static str) -> RaftError {
     match error {
         WaitError::Timeout(..) => RaftError::Timeout(what),
@@ -99,14 +101,17 @@ fn config(group: GroupId, may_campaign: bool) -> Config {
         quorum_loss_probe_interval: Some(1_500),
         // A node that was cut off comes back without forcing an election.
         enable_pre_vote: Some(true),
-        // After a start nothing is answered before an entry of a new term has been applied.
+        // After a start, nothing is served until an entry of a new term has been applied.
         enable_leader_restore: Some(crate::planted!("leader-restored-at-start", true, false)),
-        // Checkpoints are made by bytes of log and overlay, not by the number of entries (`group::checkpoint`).
+        // Checkpoints are triggered by log and memtable size, not by the number of entries
+        // (`group::checkpoint`).
         snapshot_policy: SnapshotPolicy::Never,
-        // So is the purge: up to the durable checkpoint, except bytes that are kept for members that lag.
+        // We also control the purge: up to the durable checkpoint, except for bytes kept for
+        // lagging members.
         max_in_snapshot_log_to_keep: u64::MAX,
         install_snapshot_timeout: 600_000,
-        // The log of a member that came back may begin with memberships of long ago, in which it is the only voter.
+        // The log of a returning member may start with old memberships in which it is the only
+        // voter.
         enable_elect: may_campaign,
         ..Config::default()
     }
@@ -196,7 +201,7 @@ impl RaftHandle {
         );
         let metrics = led
             .await
-            .map_err(|error| not_reached(error, "this node did not lead in time"))?;
+            .map_err(|error| not_reached(error, "this node did not become the leader in time"))?;
         Ok(metrics.running_state?)
     }
 
@@ -233,11 +238,12 @@ impl RaftHandle {
         );
         let metrics = applied
             .await
-            .map_err(|error| not_reached(error, "what was committed is not applied here yet"))?;
+            .map_err(|error| not_reached(error, "committed entries are not applied on this node yet"))?;
         Ok(metrics.running_state?)
     }
 
-    /// Waits until this node leads in another term than `known`, and returns that term. An error: openraft has ended here.
+    /// Waits until this node leads in a term other than `known`, and returns that term. Fails if
+    /// openraft has stopped.
     pub(crate) async fn wait_for_new_term(&self, known: u64) -> Result<u64, RaftError> {
         let wait = self.raft.wait(None);
         let led = wait.metrics(
@@ -249,12 +255,12 @@ impl RaftHandle {
         );
         let metrics = led
             .await
-            .map_err(|error| not_reached(error, "this node does not lead"))?;
+            .map_err(|error| not_reached(error, "this node is not the leader"))?;
         metrics.running_state?;
         Ok(metrics.current_term)
     }
 
-    /// Why openraft has ended here, if it has.
+    /// Why openraft has stopped on this node, if it has.
     pub(crate) fn stop_reason(&self) -> Option<String> {
         let watched = self.raft.metrics();
         let metrics = watched.borrow_watched();
@@ -265,20 +271,20 @@ impl RaftHandle {
             .map(ToString::to_string)
     }
 
-    /// Whether this member campaigns when nobody leads, and whether it sends heartbeats while it leads: without them the
-    /// others elect another leader.
+    /// Sets whether this member campaigns when there is no leader, and whether it sends heartbeats
+    /// as leader. Without heartbeats, the others elect a new leader.
     pub(crate) fn set_may_lead(&self, may_campaign: bool, may_send_heartbeats: bool) {
         let settings = self.raft.runtime_config();
         settings.elect(may_campaign && !self.has_lost_entries());
         settings.heartbeat(may_send_heartbeats);
     }
 
-    /// When this member heard another one that leads. `None`: not since it was started.
+    /// When this member last heard from a leader. `None`: not since it started.
     pub(crate) fn led_at(&self) -> Option<Instant> {
         self.among.as_ref()?.pace.led_at()
     }
 
-    /// On the leader, whose own disk has room: whether enough of the others have some, too.
+    /// On a leader whose own disk has free space: checks that enough other members do, too.
     pub(crate) fn check_room_of_others(&self) -> Result<(), KvError> {
         let among = self.among.as_ref();
         among.map_or(Ok(()), |among| among.room.check(|| self.voters()))
@@ -307,7 +313,7 @@ impl RaftHandle {
         &self.raft
     }
 
-    /// Asks for a checkpoint; the state machine's builder makes it.
+    /// Requests a checkpoint; the state machine's builder writes it.
     pub(crate) async fn checkpoint(&self) -> Result<(), RaftError> {
         Ok(self.raft.trigger().snapshot().await?)
     }
@@ -329,7 +335,7 @@ impl RaftHandle {
         }
     }
 
-    /// The membership after everything that was asked of this member before.
+    /// The membership after all earlier calls to this member have been processed.
     pub(crate) async fn members(&self) -> Result<RaftMembers, RaftError> {
         let members = self.raft.with_raft_state(|state| {
             let newest = state.membership_state.effective();
@@ -343,7 +349,7 @@ impl RaftHandle {
         Ok(members.await?)
     }
 
-    /// The membership of a moment ago. Unlike `members` it does not wait for openraft.
+    /// The membership, possibly slightly stale. Unlike `members`, it does not wait for openraft.
     pub(crate) fn recent_members(&self) -> RaftMembers {
         let watched = self.raft.metrics();
         let metrics = watched.borrow_watched();
@@ -355,13 +361,13 @@ impl RaftHandle {
         }
     }
 
-    /// Sends a node the log from now on. Committed when this returns.
+    /// Starts replicating the log to a node. Committed when this returns.
     pub(crate) async fn add_learner(&self, node: u64) -> Result<(), RaftError> {
         let added = self.raft.add_learner(node, BasicNode::new(""), false);
         Ok(added.await.map(drop)?)
     }
 
-    /// Sends a learner no more of the log.
+    /// Stops replicating the log to a learner.
     pub(crate) async fn remove_learner(&self, node: u64) -> Result<(), RaftError> {
         let change = ChangeMembers::RemoveNodes([node].into());
         let changed = self.raft.change_membership(change, false);
@@ -385,7 +391,7 @@ impl RaftHandle {
         sets.iter().map(nodes).collect()
     }
 
-    /// Stops openraft. Commands under way may or may not have been committed.
+    /// Stops openraft. Commands in flight may or may not have been committed.
     pub(crate) async fn stop(&self) {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "a group did not stop cleanly");
@@ -393,7 +399,7 @@ impl RaftHandle {
     }
 }
 
-/// What planted bugs do wrong.
+/// Faulty behavior for planted bugs.
 #[cfg(feature = "planted")]
 impl RaftHandle {
     /// An index that no majority has confirmed.

@@ -30,7 +30,8 @@ use crate::log::{EntryPart, Item, Log, LogError, LogId};
 use crate::replica::{EntryError, Replica};
 use crate::store::Store;
 
-/// Bytes of one read, about. An AppendEntries with them must arrive within a heartbeat's time.
+/// Approximate bytes per read. An AppendEntries of this size must arrive within one heartbeat
+/// interval.
 const READ_BYTES: usize = 1 << 20;
 
 /// One group's part of the node log.
@@ -38,7 +39,8 @@ const READ_BYTES: usize = 1 << 20;
 pub(crate) struct RaftLog {
     store: Arc<Store>,
     group: GroupId,
-    /// Weak: openraft may keep a reader of the log for a while, and whoever removes the copy waits until nobody holds it.
+    /// Weak, because openraft may keep a log reader for a while, and removing the replica waits for
+    /// its last reference.
     replica: Weak<Replica>,
 }
 
@@ -83,10 +85,10 @@ impl RaftLog {
         is_here && durable.now_or_never() == Some(Ok(()))
     }
 
-    /// Waits until the entry at `index` is durable here, but no longer than this.
+    /// Waits until the entry at `index` is durable here, or until the timeout.
     pub(super) async fn wait_until_durable(&self, index: u64, timeout: Duration) {
         let durable = self.log().wait_durable_entry(self.group, index);
-        // An error: the log has ended, and openraft hears of it elsewhere.
+        // An error means that the log has stopped. openraft learns of that elsewhere.
         let _ = clock::timeout(timeout, durable).await;
     }
 
@@ -105,11 +107,13 @@ impl RaftLog {
         entries.map_err(failed)?.into_iter().map(from_log).collect()
     }
 
-    /// Entries that may be applied: this node has fsynced them. An error stops the copy.
+    /// Reads entries that may be applied, because this node has fsynced them. An error stops the
+    /// replica.
     async fn read_durable(&self, from: u64, to: u64) -> io::Result<Vec<RaftEntry>> {
         let entries = self.entries_to_apply(from, to).await;
         entries.map_err(|error| {
-            // Here, because openraft carries an `io::Error` only, which does not tell a damaged log from an unknown entry.
+            // Stop here, because openraft only carries an `io::Error`, which cannot distinguish a
+            // damaged log from an unknown entry.
             if let Some(replica) = self.replica.upgrade() {
                 replica.stop(&error);
             }
@@ -157,7 +161,7 @@ impl RaftLogReader<Types> for RaftLog {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (from, to) = bounds(&range);
-        // Without payloads: these entries are not sent to anybody.
+        // Without payloads: these entries are never sent to peers.
         self.read(from, to, usize::MAX, EntryPart::Head).await
     }
 
@@ -271,7 +275,7 @@ impl RaftLogStorage<Types> for RaftLog {
         let after = last.map(|last| last.index);
         let dropped = self.log().truncate_after(self.group, after, Box::new(drop));
         let dropped = dropped.map_err(failed)?;
-        // Places of entries that were never applied come from recovery alone.
+        // Only recovery adds locations for entries that were never applied.
         for payload in dropped {
             let removed = self.store.places.remove(&Item::Payload(payload));
             removed.map_err(io::Error::other)?;
@@ -280,16 +284,16 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn purge(&mut self, id: RaftLogId) -> io::Result<()> {
-        // No wait: entries that are there again after a crash do no harm.
+        // No wait: entries that reappear after a crash are harmless.
         let purged = self.log().purge(self.group, to_log_id(&id), Box::new(drop));
         purged.map_err(failed)
     }
 }
 
-/// What planted bugs do wrong.
+/// Faulty behavior for planted bugs.
 #[cfg(feature = "planted")]
 impl RaftLog {
-    /// Says that entries are durable as soon as they are queued.
+    /// Reports entries as durable as soon as they are queued.
     fn acknowledge_at_once(
         &self,
         entries: Vec<crate::log::LogEntry>,

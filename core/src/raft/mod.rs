@@ -1,14 +1,15 @@
-//! The adapter of openraft. Only this folder names openraft, so that another version, or another library, is met here alone.
+//! The openraft adapter. Only this folder uses openraft, so an upgrade or a different library
+//! affects nothing else.
 //!
 //! ```text
 //!   group ──> handle ──> openraft ──> log            entries and votes, durable in the node's log
 //!                                ├──> state_machine  committed entries go to `replica`, snapshots come and go
 //!                                ├──> network, wire  messages to the other members, by `replica::peers`; whose disks are full (`room`)
 //!                                └──> runtime        tasks, and a clock that runs slower where disks are slow (`pace`)
-//!   node::transport ──> handle, wire (answers to the other members' messages)
+//!   node::transport ──> handle, wire (responses to the other members' messages)
 //! ```
-//! Belongs here: what translates between openraft and the rest of the core, openraft's settings (`handle`), and what it
-//! leaves undone when a leader gives way (`transfer`).
+//! Belongs here: translation between openraft and the rest of the core, openraft's settings
+//! (`handle`), and the parts of leadership transfer that openraft omits (`transfer`).
 //!
 //! Elsewhere: what callers of a group see (`group`), the group's rows on this node (`replica`), what an entry does (`state`).
 

@@ -1,11 +1,13 @@
 //! openraft's network: its messages, encoded by `wire` and carried by `replica::peers`.
 //!
 //! Always true:
-//! * a transport failure is an error and never a grant. Otherwise a node that is cut off would win pre-votes that nobody gave;
-//! * replies come in the order of requests, because each request waits for the reply to the one before;
-//! * what is committed is durable on the leader, too, unless its disk stalls: a follower's acknowledgement counts only then.
-//!   Nobody waits longer for a write, because the leader answers after its own fsync anyway. But a read on the leader would wait
-//!   for the fsync of entries that the others had committed without it.
+//! * a transport failure is an error and never a grant. Otherwise a partitioned node would win
+//!   pre-votes that were never granted;
+//! * responses arrive in request order, because each request waits for the previous response;
+//! * committed entries are also durable on the leader, unless its disk stalls: a follower's
+//!   acknowledgment counts only after the leader's fsync. This does not slow writes, because the
+//!   leader responds after its own fsync anyway. Without it, a read on the leader would wait for
+//!   the fsync of entries that the others had committed without it.
 
 use std::future::Future;
 use std::io;
@@ -39,9 +41,10 @@ use crate::replica::peers::{PeerError, Peers};
 
 pub(crate) type RaftSnapshot = Snapshot<Committed, u64, BasicNode, SnapshotData>;
 
-/// For an append with entries, which the follower fsyncs. Longer if its disk is known to be slow.
+/// The timeout for an append with entries, which the follower fsyncs. Extended if its disk is known
+/// to be slow.
 const APPEND_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// For this node's own fsync of what a follower has acknowledged.
+/// How long to wait for this node's own fsync of entries that a follower has acknowledged.
 const OWN_FSYNC_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 pub(super) struct RaftNetwork {
@@ -53,7 +56,7 @@ pub(super) struct RaftNetwork {
     pub acknowledgements: Arc<Acknowledgements>,
 }
 
-/// To one other member.
+/// A connection to one other member.
 pub(super) struct Connection {
     to: NodeId,
     group: GroupId,
@@ -105,7 +108,8 @@ impl Connection {
         decode(answer).map_err(|error| unreachable(self.failed(error)))
     }
 
-    /// The follower has refused an entry that it acknowledged before. Tells it so, and returns the error for openraft.
+    /// The follower has rejected an entry that it acknowledged earlier. Notifies it, and returns
+    /// the error for openraft.
     async fn remind(&self, vote: &RaftVote, acknowledged: &RaftLogId) -> RPCError<Types> {
         let reminder = reminder_out(vote, acknowledged, self.pace.lead());
         let response = self.ask(reminder, APPEND_TIMEOUT, appended_in).await;
@@ -183,7 +187,7 @@ impl RaftNetworkV2<Types> for Connection {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let unreachable = |error: PeerError| StreamingError::Unreachable(Unreachable::new(&error));
         let SnapshotData::Outgoing(snapshot) = snapshot.snapshot else {
-            let why = "a received snapshot is not sent on";
+            let why = "a received snapshot cannot be forwarded";
             return Err(unreachable(self.failed(why)));
         };
         let sent = snapshot.send(&*self.peers, self.to, vote_out(&vote));
@@ -205,17 +209,17 @@ impl RaftNetworkV2<Types> for Connection {
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let decode = |answer| match answer {
             reply::What::Transferred(_) => Ok(Ok(())),
-            _ => Err(io::Error::other("no answer to a leadership transfer")),
+            _ => Err(io::Error::other("unexpected response type for a leadership transfer")),
         };
         let timeout = self.pace.slowdown.stretched(option.hard_ttl());
         self.ask(transfer_out(&request), timeout, decode).await
     }
 }
 
-/// What planted bugs do wrong.
+/// Faulty behavior for planted bugs.
 #[cfg(feature = "planted")]
 impl Connection {
-    /// Takes a failure for a success.
+    /// Treats a failure as a success.
     async fn append_always(
         &self,
         request: AppendEntriesRequest<Types>,
@@ -226,7 +230,7 @@ impl Connection {
         Ok(answer.unwrap_or(AppendEntriesResponse::Success))
     }
 
-    /// Takes a failure for a grant.
+    /// Treats a failure as a grant.
     async fn pre_vote_always(
         &self,
         request: VoteRequest<Types>,

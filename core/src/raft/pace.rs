@@ -1,19 +1,22 @@
-//! How fast openraft's clock runs in one member of a group: slower where disks are slow, so that its timeouts are longer.
+//! Sets the speed of openraft's clock for one member of a group. It runs slower when disks are
+//! slow, which lengthens its timeouts.
 //!
-//! An election takes about five fsyncs, one after the other: candidate and voters save the vote before they tell anybody, each
-//! behind what its disk is writing, and the new leader saves it once more. With timeouts for fast disks and fsyncs of 200 ms, the
-//! next candidate would stand before the last one could win. openraft's timeouts are fixed when it starts. So its clock
-//! (`runtime`) is slowed down instead, and all of them grow together.
+//! An election takes about five sequential fsyncs: the candidate and the voters save the vote
+//! before sending it, each behind its disk's pending writes, and the new leader saves it again.
+//! With timeouts for fast disks and 200 ms fsyncs, the next candidate would start before the
+//! previous one could win. openraft's timeouts are fixed at startup, so its clock (`runtime`) is
+//! slowed instead, which scales all of them together.
 //!
 //! ```text
 //!   leader    ── append, "the majority's fsyncs take 200 ms" ──> followers      election timeout 1 s instead of 400 ms
 //!       └────<── appended, "mine take 210 ms" ─────────────────────┘
 //! ```
 //! Always true:
-//! * while a majority has fsyncs of up to 80 ms, the timeouts are those of `handle`. At 500 ms they are six times as long, and never
-//!   longer;
-//! * a leader goes by the majority's disks, and each follower by these or its own, whichever are slower. So no follower loses
-//!   patience between two heartbeats, and one slow disk does not delay the election of another leader.
+//! * while a majority has fsyncs of up to 80 ms, the timeouts are those of `handle`. At 500 ms they
+//!   are six times as long, and never longer;
+//! * a leader uses the majority's fsync time, and each follower the slower of that and its own. So
+//!   no follower times out between two heartbeats, and one slow disk does not delay the election of
+//!   another leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,15 +30,16 @@ use crate::env::clock::{self, Instant};
 use crate::ids::NodeId;
 use crate::log::Log;
 
-/// Fsyncs of an election, one after the other.
+/// Sequential fsyncs per election.
 const ELECTION_FSYNCS: u32 = 5;
 const MOST: f64 = 6.25;
-/// Where `MOST` is reached. A disk that hung for a minute must not make the leader wait that long for an answer that was lost.
+/// The fsync time at which `MOST` is reached. A disk that hung for a minute must not make the
+/// leader wait that long for a lost response.
 const SLOWEST_FSYNC: Duration = Duration::from_millis(500);
-/// What a member said of its disk counts for so long.
+/// How long a member's reported fsync time stays valid.
 const BELIEVED_FOR: Duration = Duration::from_secs(10);
 
-/// See the head of this file.
+/// See the file header.
 pub(crate) struct Pace {
     log: Arc<Log>,
     pub slowdown: Arc<Slowdown>,
@@ -44,12 +48,12 @@ pub(crate) struct Pace {
 
 #[derive(Default)]
 struct Known {
-    /// How long fsyncs take on other members, and when they said so.
+    /// The fsync times of other members, and when they were reported.
     others: BTreeMap<NodeId, (Duration, Instant)>,
     /// Fsyncs of a majority take at most this long.
     majority: Duration,
     leads: bool,
-    /// When a leader was heard last. `None`: not yet.
+    /// When a leader was last heard from. `None`: not yet.
     led_at: Option<Instant>,
 }
 
@@ -59,7 +63,8 @@ fn factor(fsync: Duration) -> f64 {
     (election.as_secs_f64() / ELECTION_TIMEOUT.as_secs_f64()).clamp(1.0, MOST)
 }
 
-/// Fsyncs of a majority take at most this long, as far as members have said. `None`: too few have.
+/// The longest fsync time within the fastest majority, from the members' reports. `None` if there
+/// are too few reports.
 fn majority(mut members: Vec<Duration>) -> Option<Duration> {
     members.sort_unstable();
     let known = members.len();
@@ -110,7 +115,7 @@ impl Pace {
         })
     }
 
-    /// A leader sent this with an append.
+    /// Records the majority's fsync time that a leader sent with an append.
     pub(crate) fn follow(&self, majority_ms: u32) {
         self.change(|known| {
             known.leads = false;
@@ -119,12 +124,12 @@ impl Pace {
         });
     }
 
-    /// When another member was heard that leads. `None`: not yet.
+    /// When a leader was last heard from. `None`: not yet.
     pub(super) fn led_at(&self) -> Option<Instant> {
         self.known.lock().led_at
     }
 
-    /// Another member said how long its fsyncs take.
+    /// Records another member's fsync time.
     pub(crate) fn heard(&self, from: NodeId, fsync_ms: u32) {
         let own = self.log.usual_fsync();
         self.change(|known| {
@@ -141,7 +146,8 @@ impl Pace {
         });
     }
 
-    /// For a member to fsync what it is sent, behind what its disk is writing, and to answer. At least `usual`.
+    /// The time that a member gets to fsync an append, behind its pending writes, and to respond.
+    /// At least `usual`.
     pub(crate) fn fsync_timeout(&self, member: NodeId, usual: Duration) -> Duration {
         let known = self.known.lock();
         let fsync = known.others.get(&member).map(|(fsync, _)| *fsync);
@@ -155,9 +161,10 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// The recovery times that the documentation promises hold for disks up to 80 ms. On slower ones an election has time to end.
+    /// The documented recovery times hold for fsyncs of up to 80 ms. On slower disks, an election
+    /// has time to finish.
     #[test]
-    fn timeouts_follow_slow_disks_and_leave_fast_ones_alone() {
+    fn timeouts_grow_only_on_slow_disks() {
         for fast in [0, 1, 20, 80] {
             assert_eq!(factor(fast * MS), 1.0);
         }
@@ -166,9 +173,10 @@ mod tests {
         assert_eq!(factor(30_000 * MS), MOST);
     }
 
-    /// A node hangs for a minute, goes on, and is killed. The leader must notice soon that its last message was lost.
+    /// A node hangs for a minute, resumes and is killed. The leader must soon notice that its last
+    /// message was lost.
     #[test]
-    fn nobody_waits_long_for_a_disk_that_hung_once() {
+    fn timeout_is_capped_after_a_disk_hang() {
         assert_eq!(timeout(5 * MS, 1_000 * MS), 1_000 * MS);
         assert_eq!(timeout(500 * MS, 1_000 * MS), 2_000 * MS);
         assert_eq!(timeout(60_000 * MS, 1_000 * MS), 2_000 * MS);
@@ -183,6 +191,6 @@ mod tests {
         assert_eq!(majority(&[500, 1, 400]), Some(400 * MS));
         assert_eq!(majority(&[500, 1, 2, 400, 3]), Some(3 * MS));
         assert_eq!(majority(&[500, 1]), Some(500 * MS), "the third is dead");
-        assert_eq!(majority(&[500]), None, "nobody has said anything yet");
+        assert_eq!(majority(&[500]), None, "no other member has reported yet");
     }
 }

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use super::types::{RaftLogId, RaftVote, Types};
 use crate::ids::{GroupId, NodeId};
 
-/// What the followers have acknowledged to this member as their leader.
+/// The entries that followers have acknowledged to this member as their leader.
 #[derive(Default)]
 pub(super) struct Acknowledgements {
     metrics: OnceLock<WatchReceiverOf<Types, RaftMetrics<Types>>>,

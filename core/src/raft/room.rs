@@ -1,7 +1,9 @@
-//! What a leader knows of the disks of the other members. Each says with its answer to an append whether it is below the soft mark.
+//! The leader's view of free space on the other members. Each append response says whether the
+//! member is below the soft mark.
 //!
-//! Always true: a command that takes room is not proposed while every majority needs a member whose disk is nearly full. It would use up
-//! that member's ballast, and then no delete could be committed either.
+//! Always true: a command that needs space is not proposed while every possible majority includes a
+//! member whose disk is nearly full. It would use up that member's reserved space, and then no
+//! delete could be committed either.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +14,7 @@ use crate::env::clock::{self, Instant};
 use crate::ids::NodeId;
 use crate::types::KvError;
 
-/// What a member said counts for so long. Heartbeats come more often, also on the slowest disks.
+/// How long a member's report stays valid. Heartbeats are more frequent, even on the slowest disks.
 const BELIEVED_FOR: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -22,9 +24,9 @@ pub(super) struct MembersRoom {
 
 #[derive(Default)]
 struct Known {
-    /// Members whose disks are nearly full, and when they said so.
+    /// Members whose disks are nearly full, and when they reported it.
     full: BTreeMap<NodeId, Instant>,
-    /// Members that did not answer the last message.
+    /// Members that did not respond to the last message.
     away: BTreeSet<NodeId>,
 }
 
@@ -47,7 +49,8 @@ impl MembersRoom {
         known.full.values().any(|at| at.elapsed() < BELIEVED_FOR)
     }
 
-    /// Whether a command that takes room may be proposed. `voters`: two sets during a joint membership change.
+    /// Checks whether a command that needs space may be proposed. `voters` has two sets during a
+    /// joint membership change.
     pub(super) fn check(
         &self,
         voters: impl FnOnce() -> Vec<BTreeSet<NodeId>>,
@@ -64,7 +67,7 @@ impl MembersRoom {
     }
 }
 
-/// `Unavailable`: a member with room may answer again in a moment.
+/// Returns `Unavailable` if a member with free space is unreachable, because it may be back soon.
 fn check_majority(
     voters: &BTreeSet<NodeId>,
     full: &BTreeSet<NodeId>,
@@ -78,8 +81,8 @@ fn check_majority(
     let full: Vec<String> = full.iter().map(|node| format!("node {}", node.0)).collect();
     let what = format!("the disk is nearly full on {}", full.join(" and "));
     Err(match is_majority(with_room.len()) {
-        true => KvError::Unavailable(format!("{what}, and another node does not answer")),
-        false => KvError::NoRoom(format!("{what}; delete something or make it larger")),
+        true => KvError::Unavailable(format!("{what}, and another node is not responding")),
+        false => KvError::NoRoom(format!("{what}; delete data or add disk space")),
     })
 }
 
@@ -94,41 +97,41 @@ mod tests {
 
     fn told(checked: Result<(), KvError>) -> &'static str {
         match checked {
-            Ok(()) => "taken",
-            Err(KvError::NoRoom(_)) => "no room",
+            Ok(()) => "accepted",
+            Err(KvError::NoRoom(_)) => "disk full",
             Err(_) => "later",
         }
     }
 
     #[test]
-    fn a_write_needs_a_majority_that_has_room() {
+    fn write_needs_a_majority_with_free_space() {
         let check = |voters: &[u64], full: &[u64], away: &[u64]| {
             told(check_majority(&nodes(voters), &nodes(full), &nodes(away)))
         };
-        assert_eq!(check(&[1, 2, 3], &[2], &[]), "taken");
-        assert_eq!(check(&[1, 2, 3], &[2], &[2]), "taken");
+        assert_eq!(check(&[1, 2, 3], &[2], &[]), "accepted");
+        assert_eq!(check(&[1, 2, 3], &[2], &[2]), "accepted");
         assert_eq!(check(&[1, 2, 3], &[2], &[3]), "later");
-        assert_eq!(check(&[1, 2, 3], &[2, 3], &[]), "no room");
-        assert_eq!(check(&[1, 2, 3], &[4, 5], &[2, 3]), "taken", "learners");
-        assert_eq!(check(&[1, 2, 3, 4, 5], &[2, 3], &[]), "taken");
-        assert_eq!(check(&[1, 2, 3, 4, 5], &[2, 3, 4], &[]), "no room");
+        assert_eq!(check(&[1, 2, 3], &[2, 3], &[]), "disk full");
+        assert_eq!(check(&[1, 2, 3], &[4, 5], &[2, 3]), "accepted", "learners");
+        assert_eq!(check(&[1, 2, 3, 4, 5], &[2, 3], &[]), "accepted");
+        assert_eq!(check(&[1, 2, 3, 4, 5], &[2, 3, 4], &[]), "disk full");
     }
 
-    /// This node may lead again much later.
+    /// Reports must expire, because this node may lead again much later.
     #[test]
-    fn a_disk_counts_as_full_until_its_member_says_otherwise_or_nothing_for_a_while() {
+    fn disk_counts_as_full_until_the_report_is_replaced_or_expires() {
         sim::run(1, async {
             let room = MembersRoom::default();
             let joint = || vec![nodes(&[1, 4, 5]), nodes(&[1, 2, 3])];
             room.heard(NodeId(2), true);
             room.heard(NodeId(3), true);
-            assert_eq!(told(room.check(joint)), "no room");
+            assert_eq!(told(room.check(joint)), "disk full");
             room.heard(NodeId(3), false);
-            assert_eq!(told(room.check(joint)), "taken");
+            assert_eq!(told(room.check(joint)), "accepted");
             room.not_heard(NodeId(3));
             assert_eq!(told(room.check(joint)), "later");
             clock::sleep(BELIEVED_FOR).await;
-            assert_eq!(told(room.check(joint)), "taken");
+            assert_eq!(told(room.check(joint)), "accepted");
         });
     }
 }

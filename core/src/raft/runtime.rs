@@ -1,12 +1,12 @@
 //! openraft's runtime: that of `env`, with a clock that can be slowed down for one member of a group (`pace`).
 //!
-//! openraft calls its runtime through static functions, which do not know for whom. So each of its tasks carries the slowdown of
-//! its member, and hands it on to the tasks that it spawns.
+//! openraft calls its runtime through static functions, which do not know the member. So each of
+//! its tasks carries its member's slowdown, and passes it to the tasks that it spawns.
 //!
 //! Always true:
-//! * the clock never goes back. A change of the speed counts from then on;
-//! * a sleep that is under way follows the new speed;
-//! * a node that is alone has no slowdown: its tasks carry nothing, and its clock is that of `env`.
+//! * the clock never goes backward. A speed change applies only from then on;
+//! * a sleep in progress follows the new speed;
+//! * a standalone node has no slowdown: its tasks carry nothing, and use the clock of `env`.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -24,11 +24,11 @@ use pin_project_lite::pin_project;
 use crate::env::clock::{self, Elapsed};
 use crate::env::runtime::EnvRuntime;
 
-/// A sleep looks this often whether the clock runs at another speed, if it is slowed down.
+/// How often a sleep on a slowed clock checks whether the speed has changed.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 thread_local! {
-    /// Of the task that runs.
+    /// The slowdown of the running task.
     static CURRENT: RefCell<Option<Arc<Slowdown>>> = const { RefCell::new(None) };
 }
 
@@ -40,9 +40,9 @@ fn current() -> Option<Arc<Slowdown>> {
 pub(crate) struct Slowdown(Mutex<Speed>);
 
 struct Speed {
-    /// It takes so many times as long.
+    /// Durations are multiplied by this factor.
     factor: f64,
-    /// Since when, by the clock of `env` and by this one.
+    /// When this speed took effect, on the clock of `env` and on this one.
     since: clock::Instant,
     then: clock::Instant,
 }
@@ -65,7 +65,7 @@ impl Speed {
 }
 
 impl Slowdown {
-    /// From now on everything takes so many times as long: at least 1.
+    /// Multiplies all durations by `factor` from now on. It must be at least 1.
     pub(crate) fn set(&self, factor: f64) {
         let mut speed = self.0.lock();
         if speed.factor != factor {
@@ -83,13 +83,13 @@ impl Slowdown {
         speed.now(clock::now())
     }
 
-    /// How long this takes now.
+    /// The real length of this duration at the current speed.
     pub(crate) fn stretched(&self, time: Duration) -> Duration {
         let factor = self.0.lock().factor;
         Duration::try_from_secs_f64(time.as_secs_f64() * factor).unwrap_or(Duration::MAX)
     }
 
-    /// How long to sleep before looking at the clock again.
+    /// How long to sleep before checking the clock again.
     fn step(&self, left: Duration) -> Duration {
         let stretched = self.stretched(left);
         match stretched > left {
@@ -100,7 +100,7 @@ impl Slowdown {
     }
 }
 
-/// A point of the clock of the task that runs.
+/// An instant on the running task's clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Instant(clock::Instant);
 
@@ -145,7 +145,7 @@ impl Sub<Instant> for Instant {
 }
 
 pin_project! {
-    /// Sleeps by the clock of the task that made it.
+    /// Sleeps on the clock of the task that created it.
     #[must_use = "a sleep does nothing unless awaited"]
     pub(crate) struct Sleep {
         #[pin]
@@ -219,12 +219,12 @@ pin_project! {
     }
 }
 
-/// Polls `future` by the clock of this member, and all tasks that it spawns.
+/// Runs `future`, and all tasks that it spawns, on this member's clock.
 pub(crate) fn paced<F: Future>(slowdown: Option<Arc<Slowdown>>, future: F) -> Paced<F> {
     Paced { future, slowdown }
 }
 
-/// While this lives, the member's slowdown is the current one, and the one before waits in its place.
+/// A guard that makes the member's slowdown current, and holds the previous one until dropped.
 struct Entered<'a>(&'a mut Option<Arc<Slowdown>>);
 
 impl<'a> Entered<'a> {
@@ -250,7 +250,7 @@ impl<F: Future> Future for Paced<F> {
     }
 }
 
-/// See the head of this file.
+/// See the file header.
 #[derive(Debug)]
 pub(crate) struct PacedRuntime(EnvRuntime);
 

@@ -2,7 +2,7 @@
 //!
 //! Always true:
 //! * entries are applied in order, each once, and only after this node has fsynced that very record (`log` waits for it);
-//! * a command is answered after its changes are in the engine;
+//! * a command's response is sent after its changes are in the engine;
 //! * a checkpoint holds the rows between two entries: it begins here, on the task that applies entries.
 
 use std::io;
@@ -23,18 +23,18 @@ use crate::replica::snapshot_receiver::{self, ReceivedSnapshot};
 use crate::replica::snapshot_sender::OutgoingSnapshot;
 use crate::replica::{CommittedEntry, Mark, Replica, Round};
 
-/// At most so many entries share one write to the engine: the answers of all of them wait for it.
+/// The maximum number of entries per engine write. All their responses wait for that write.
 const MAX_ROUND_ENTRIES: usize = 64;
 const MAX_ROUND_BYTES: usize = 1 << 20;
 
 type Meta = SnapshotMeta<Committed, u64, openraft::impls::BasicNode>;
 type Responder = openraft::storage::ApplyResponder<Types>;
 
-/// What openraft takes for the bytes of a snapshot.
+/// The snapshot data type for openraft.
 pub(crate) enum SnapshotData {
-    /// This member's newest checkpoint, from which another member fetches what it lacks.
+    /// This member's newest checkpoint, from which another member fetches the data that it lacks.
     Outgoing(Arc<OutgoingSnapshot>),
-    /// Another member's, durable here with everything it names.
+    /// Another member's checkpoint, durable here with all data that it references.
     Received(Box<ReceivedSnapshot>),
 }
 
@@ -54,11 +54,12 @@ pub(crate) fn received_snapshot(received: ReceivedSnapshot) -> io::Result<RaftSn
     })
 }
 
-/// See the head of this file.
+/// See the file header.
 #[derive(Clone)]
 pub(crate) struct StateMachine {
     replica: Arc<Replica>,
-    /// Its number among the state machines that this replica has had: only the newest one applies.
+    /// The sequence number of this state machine on its replica. Only the newest one may apply
+    /// entries.
     driver: u64,
 }
 
@@ -87,7 +88,7 @@ fn snapshot_meta(applied: Option<&Bytes>) -> io::Result<Meta> {
     })
 }
 
-/// An entry in the replica's types, and the membership that it brings.
+/// Converts an entry to the replica's types, and returns its membership, if any.
 pub(crate) fn committed_entry(
     entry: crate::raft::types::RaftEntry,
 ) -> (CommittedEntry, Option<Bytes>) {
@@ -126,7 +127,7 @@ impl RaftStateMachine<Types> for StateMachine {
             let mut item = Some(first);
             let (mut unread, mut unapplied) = (None, None);
             let driving = replica.drive(self.driver);
-            let driving = driving.ok_or_else(|| io::Error::other("another one applies here"))?;
+            let driving = driving.ok_or_else(|| io::Error::other("a newer state machine has taken over this replica"))?;
             let mut round = Round::begin(&replica);
             let applied_from = Some(clock::now());
             while let Some(one) = item.take() {
@@ -154,10 +155,10 @@ impl RaftStateMachine<Types> for StateMachine {
                 if round.entries() >= MAX_ROUND_ENTRIES || round.bytes() >= MAX_ROUND_BYTES {
                     break;
                 }
-                // More entries join the round only if they are there already.
+                // Add more entries to the round only if they are already available.
                 item = entries.next().now_or_never().flatten();
             }
-            // Entries before one that could not be applied are written and answered.
+            // Entries before a failed one are still written and get their responses.
             round.finish().map_err(io::Error::other)?;
             drop(driving);
             for (responder, answer) in answers {
@@ -213,7 +214,7 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 }
 
-/// A checkpoint that has begun.
+/// A checkpoint in progress.
 pub(crate) struct Builder {
     // In a lock only because openraft wants builders to be `Sync`.
     writing: Mutex<Option<BoxFuture<'static, Result<CheckpointInfo, EngineError>>>>,
@@ -229,8 +230,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
             Some(writing) => writing.await,
             None => Ok(self.replica.engine.durable()),
         };
-        // Not an error for openraft, which would end for good because the disk is full for a while. The last checkpoint stays
-        // the newest one, and `group::checkpoint` tries again.
+        // Do not return the error: openraft would stop permanently over a temporarily full disk.
+        // The previous checkpoint remains the newest, and `group::checkpoint` retries.
         self.replica.checkpoint_ended(written);
         outgoing_snapshot(&self.replica)
     }

@@ -27,7 +27,7 @@ use crate::store::Store;
 
 struct Builder;
 
-/// Of a group on a new simulated disk.
+/// Creates the adapters for a group on a new simulated disk.
 async fn adapters() -> (RaftLog, StateMachine) {
     let disk = SimDisk::new(7);
     let env = disk.env();
@@ -92,7 +92,7 @@ impl StoreBuilder<Types, RaftLog, StateMachine, ()> for Builder {
     }
 }
 
-/// The log and the state machine keep what openraft demands of them.
+/// The log and the state machine meet openraft's storage contract.
 #[test]
 fn openrafts_storage_suite_passes() {
     run(1, async {

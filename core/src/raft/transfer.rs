@@ -1,12 +1,13 @@
-//! Giving the leadership to another voter.
+//! Transfers the leadership to another voter.
 //!
-//! openraft sends the request once and never takes it back: from then on this leader takes no writes and sends no heartbeats. If
-//! the request is lost, or its receiver lags, the group waits for an election timeout, which slow disks make seconds long. So the
-//! request is repeated until another node leads.
+//! openraft sends the request once and never cancels it: from then on, this leader accepts no
+//! writes and sends no heartbeats. If the request is lost or its receiver lags, the group waits for
+//! an election timeout, which takes seconds on slow disks. So the request is repeated until another
+//! node leads.
 //!
-//! Always true: this only asks. An election decides who leads.
+//! Always true: this only requests a transfer. An election decides the leader.
 //!
-//! Elsewhere: why a leader gives way (`leader`).
+//! Elsewhere: when a leader steps down (`leader`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,10 +20,10 @@ use super::handle::RaftHandle;
 use crate::env::clock::{self, Instant};
 use crate::ids::NodeId;
 
-/// A node that was asked to lead has this long before the next request, on disks that are not slow.
+/// How long the target has to take over before the next request, on fast disks.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// In which term, and when, this member last asked another one to lead.
+/// The term and time of this member's last transfer request.
 #[derive(Default)]
 pub(super) struct LastTransfer(Mutex<Option<(u64, Instant)>>);
 
@@ -33,7 +34,8 @@ impl RaftHandle {
         self.best_last(voters.map(|node| node.0)).pop()
     }
 
-    /// Those of these nodes that this leader sends its log to. The last one has most of it, and of equals it answered last.
+    /// Ranks those of `nodes` that this leader replicates to, best last: by matched log index, then
+    /// by most recent response.
     fn best_last(&self, nodes: impl Iterator<Item = u64>) -> Vec<NodeId> {
         let watched = self.raft().metrics();
         let metrics = watched.borrow_watched();
@@ -47,7 +49,7 @@ impl RaftHandle {
         ranked.into_iter().map(|(.., node)| NodeId(node)).collect()
     }
 
-    /// Asks another voter to lead, if this one does. Does not wait until it does.
+    /// If this node leads, asks another voter to take over. Does not wait for the result.
     pub(crate) async fn request_transfer(&self, to: NodeId) -> Result<(), RaftError> {
         let status = self.status();
         let Some(among) = self.among.as_ref().filter(|_| status.leads) else {
@@ -57,15 +59,16 @@ impl RaftHandle {
         Ok(self.raft().trigger().transfer_leader(to.0).await?)
     }
 
-    /// Whom to ask now, if this leader has asked for a successor and nobody has taken over in time.
+    /// The node to try next, if this leader has requested a transfer and no node has taken over in
+    /// time.
     pub(crate) fn overdue_transfer(&self) -> Option<NodeId> {
         let (term, asked) = (*self.among.as_ref()?.last_transfer.0.lock())?;
         let is_overdue = term == self.status().term && asked.elapsed() > self.attempt_timeout();
         is_overdue.then(|| self.transfer_target()).flatten()
     }
 
-    /// Asks these nodes to lead, one after the other, those with most of the log first, until one does. False: this node still
-    /// leads.
+    /// Tries these nodes in turn, most up to date first, until one takes over. Returns false if
+    /// this node still leads.
     pub(crate) async fn transfer_leadership(&self, to: &BTreeSet<u64>, timeout: Duration) -> bool {
         let deadline = clock::now() + timeout;
         let mut left = self.best_last(to.iter().copied());
@@ -74,7 +77,7 @@ impl RaftHandle {
                 tracing::debug!(%error, node = node.0, "leadership was not transferred");
                 return false;
             }
-            // It wins an election, and this node hears of it.
+            // Wait until the target wins an election and this node learns of it.
             let until = deadline.min(clock::now() + self.attempt_timeout());
             while clock::now() < until {
                 if !self.status().leads {

@@ -6,7 +6,8 @@
 //!                      Entry | inline payload  a command, encoded by `state::entry`: its length comes first, and is never 0
 //! ```
 //! Always true:
-//! * a term has one leader (`leader_id_std`), so (group, index, term) names one entry for ever. Payloads are known by it;
+//! * a term has one leader (`leader_id_std`), so (group, index, term) identifies one entry forever.
+//!   It is also the ID of the payload;
 //! * an entry that cannot be decoded is an error, and never skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +46,7 @@ pub(crate) type RaftEntry = <Types as openraft::RaftTypeConfig>::Entry;
 pub(crate) type RaftMembership = Membership<u64, BasicNode>;
 pub(crate) type RaftStoredMembership = StoredMembership<Committed, u64, BasicNode>;
 
-/// The answer to a command. Blank and membership entries have none.
+/// The result of a command. Blank and membership entries have none.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Answer {
     pub answer: Option<crate::state::answer::Answer>,
@@ -53,7 +54,7 @@ pub(crate) struct Answer {
     pub applied_from: Option<Instant>,
 }
 
-/// A command on its way through openraft, in the bytes that the log keeps.
+/// A command passing through openraft, encoded as in the log.
 #[derive(Clone)]
 pub(crate) struct Command {
     /// As `state::entry` encoded it.
@@ -62,7 +63,8 @@ pub(crate) struct Command {
     pub payload_len: u32,
 }
 
-/// First byte of an entry that is no command. An `Entry` is never empty, so its length is never 0.
+/// First byte of an entry that is not a command. An `Entry` is never empty, so its length is never
+/// 0.
 const NO_COMMAND: u8 = 0;
 
 impl fmt::Debug for Command {
@@ -119,7 +121,7 @@ pub(crate) fn from_log(entry: LogEntry) -> io::Result<RaftEntry> {
 pub(crate) fn to_log_id(id: &RaftLogId) -> log::LogId {
     log::LogId {
         term: term_of(id),
-        // The term names its leader.
+        // The term identifies its leader.
         node: 0,
         index: id.index,
     }
@@ -162,7 +164,8 @@ pub(crate) fn encode_vote(vote: &RaftVote) -> Bytes {
 /// Far more terms than lost votes and entries can have used.
 const TERM_JUMP: u64 = 1 << 20;
 
-/// A vote of `node` for itself, in a term in which it cannot have voted before, whatever it has lost.
+/// A vote of `node` for itself, in a term in which it cannot have voted before, regardless of any
+/// lost data.
 pub(crate) fn vote_in_unused_term(
     vote: Option<Bytes>,
     last: Option<log::LogId>,
@@ -174,8 +177,9 @@ pub(crate) fn vote_in_unused_term(
     Ok(encode_vote(&Vote::new(term, node.0)))
 }
 
-/// What is appended to the log of a group that cannot commit any more, so that it can: a command, and then these voters. In this order:
-/// if only the first reaches the disk, nothing has changed. `term`: one in which nobody has led.
+/// The entries that let a group without a quorum commit again: a command, followed by these voters.
+/// The order matters: if only the first reaches the disk, nothing has changed. `term` must never
+/// have had a leader.
 pub(crate) fn entries_of_survivors(
     term: u64,
     after: u64,
@@ -199,7 +203,7 @@ pub(crate) fn entries_of_survivors(
     Ok(entries.collect())
 }
 
-/// The mark of rows that come from elsewhere, with this node as their only voter.
+/// The applied mark for imported rows, with this node as the only voter.
 pub(crate) fn mark_of_single_voter(
     at: log::LogId,
     node: NodeId,
@@ -266,7 +270,7 @@ struct NodeRow {
 struct StoredMembershipRow {
     #[prost(message, optional, tag = "1")]
     membership: Option<MembershipRow>,
-    // Log id of its entry. Absent: there was none.
+    // The log ID of its entry, if it has one.
     #[prost(uint64, optional, tag = "2")]
     term: Option<u64>,
     #[prost(uint64, optional, tag = "3")]
@@ -349,7 +353,7 @@ mod tests {
 
     use super::*;
 
-    /// After a restart, a group goes on with the joint membership change that it was in.
+    /// After a restart, a group resumes its joint membership change.
     #[test]
     fn joint_membership_survives_the_log() {
         let voters = vec![BTreeSet::from([1]), BTreeSet::from([1, 2, 3])];

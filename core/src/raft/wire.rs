@@ -1,10 +1,12 @@
-//! openraft's messages, encoded and decoded, and this member's answers to those of others.
+//! Encodes and decodes openraft's messages, and handles those from other members.
 //!
-//! Always true: what cannot be understood is an error on both sides, never an empty answer. Only openraft makes an answer that
-//! can be taken for a grant;
-//! * a heartbeat does not wait for the disk. It asks whether this member follows the leader, and has the log up to an entry that
-//!   it has acknowledged before. Entries behind that one may still be on their way to the disk. (openraft alone would answer
-//!   after their fsync. Reads, which wait for a round of heartbeats, would take as long as writes.)
+//! Always true:
+//! * a message that cannot be decoded is an error on both sides, never an empty response. Only
+//!   openraft produces a response that can count as a grant;
+//! * a heartbeat does not wait for the disk. It checks that this member follows the leader and has
+//!   the log up to an entry that it acknowledged earlier. Later entries may not be durable yet.
+//!   (openraft alone would respond after their fsync, so reads, which wait for a round of
+//!   heartbeats, would be as slow as writes.)
 
 use std::io;
 use std::pin::pin;
@@ -29,7 +31,7 @@ use crate::replica::snapshot_receiver::ReceivedSnapshot;
 fn lacks(what: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("a message without {what}"),
+        format!("malformed message: missing {what}"),
     )
 }
 
@@ -153,7 +155,7 @@ fn appended_out(
 pub(crate) fn appended_in(what: reply::What) -> io::Result<AppendEntriesResponse<Types>> {
     use peer::appended::Outcome;
     let reply::What::Appended(appended) = what else {
-        return Err(lacks("the answer to an append"));
+        return Err(lacks("the append response"));
     };
     Ok(match appended.outcome() {
         Outcome::All => AppendEntriesResponse::Success,
@@ -200,7 +202,7 @@ fn voted_out(response: VoteResponse<Types>, fsync_ms: u32) -> reply::What {
 
 pub(crate) fn voted_in(what: reply::What) -> io::Result<VoteResponse<Types>> {
     let reply::What::Voted(voted) = what else {
-        return Err(lacks("the answer to a vote"));
+        return Err(lacks("the vote response"));
     };
     Ok(VoteResponse::new(
         vote_in(voted.vote)?,
@@ -228,7 +230,8 @@ fn transfer_in(transfer: peer::Transfer) -> io::Result<TransferLeaderRequest<Typ
 }
 
 impl RaftHandle {
-    /// Answers a message of another member's openraft. `None`: the message is not one of openraft.
+    /// Handles an openraft message from another member. Returns `None` for any other kind of
+    /// message.
     pub(crate) async fn answer_peer(
         &self,
         what: ask::What,
@@ -261,7 +264,7 @@ impl RaftHandle {
         Ok(appended_out(response, self.fsync_ms(), self.is_disk_full()))
     }
 
-    /// See the head of this file.
+    /// See the file header.
     async fn heartbeat(
         &self,
         log: &RaftLog,
@@ -269,7 +272,8 @@ impl RaftHandle {
     ) -> Result<AppendEntriesResponse<Types>, RaftError> {
         let (vote, previous) = (request.vote, request.prev_log_id);
         let appended = pin!(self.raft().append_entries(request));
-        // openraft answers this one after it has heard the leader: its queue is in order.
+        // openraft handles its queue in order, so this call returns after it has processed the
+        // leader's message.
         let vote_then = pin!(self.raft().with_raft_state(|state| *state.vote_ref()));
         match select(appended, vote_then).await {
             Either::Left((appended, _)) => Ok(appended?),
@@ -314,8 +318,9 @@ impl RaftHandle {
 
     /// Has openraft install a snapshot of the leader with this vote, and returns the vote that this member then has.
     ///
-    /// `NewerVote`: this member has voted for another leader, and nothing was installed. It must be an error: if the sender has
-    /// that newer vote by now, it would take the answer for a success and count on rows that are not here.
+    /// `NewerVote`: this member has voted for another leader, and nothing was installed. It must be
+    /// an error: a sender that has the newer vote by now would treat the response as a success, and
+    /// rely on rows that are not here.
     pub(crate) async fn install(
         &self,
         vote: peer::RaftVote,
@@ -342,7 +347,7 @@ mod tests {
     use super::*;
     use crate::raft::types::Command;
 
-    /// What one node sends another reads; nothing is lost on the way.
+    /// Messages survive encoding and decoding unchanged.
     #[test]
     fn messages_arrive_as_they_were_sent() {
         let command = Command {
@@ -386,9 +391,9 @@ mod tests {
         assert_eq!(voted_in(voted_out(vote.clone(), 3)).unwrap(), vote);
     }
 
-    /// A reply that says nothing is a failure, not a grant and not a success.
+    /// An empty response is a failure, never a grant or a success.
     #[test]
-    fn an_empty_reply_grants_nothing() {
+    fn empty_response_grants_nothing() {
         let empty = reply::What::Appended(peer::Appended::default());
         assert!(appended_in(empty).is_err());
         let empty = reply::What::Voted(peer::Voted::default());

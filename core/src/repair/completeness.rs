@@ -1,12 +1,13 @@
-//! Answers a leader that asks whether this copy has all bytes that its rows name. A learner confirms this before it becomes a
-//! member.
+//! Tells a leader whether this replica has all data that its rows reference. A learner must confirm
+//! this before it becomes a full member.
 //!
 //! Always true:
-//! * the answer is known at once, or what it waits for is. It never begins another search while one is under way;
-//! * a copy that was complete as a learner stays so: later claims put on the list of missing copies what it lacks, and nobody is
-//!   admitted whom that list names.
+//! * the response is immediate: either the result or the reason for waiting. It never starts a
+//!   search while another is running;
+//! * a replica that was complete as a learner stays complete: later claims add the data that it
+//!   lacks to the list of missing copies, and a node on that list is never admitted.
 //!
-//! Elsewhere: the search (`search`), what it has found (`store::search`).
+//! Elsewhere: the search (`search`), its results (`store::search`).
 
 use minikv_proto::peer;
 
@@ -16,7 +17,8 @@ use crate::ids::GroupId;
 use crate::state::read;
 use crate::store::search::Completeness;
 
-/// The entry up to which this copy has everything, or 0 and what it lacks.
+/// Returns the index up to which this replica is complete, or 0 and a description of what is
+/// missing.
 pub(crate) async fn for_leader(group: &Group) -> Result<peer::Confirmed, EngineError> {
     let replica = &group.replica;
     let lacks = |what: String| peer::Confirmed {
@@ -33,10 +35,10 @@ pub(crate) async fn for_leader(group: &Group) -> Result<peer::Confirmed, EngineE
     }
     crate::planted!("admit-without-confirmation" => return Ok(complete(replica.applied())));
     if group.id == GroupId::DIRECTORY {
-        // Its rows name no bytes, so nobody searches them.
+        // The directory's rows reference no data, so they need no search.
         return Ok(complete(replica.applied()));
     }
-    // What was claimed before is on no list.
+    // Data claimed before it joined is not on the list of missing copies.
     let since = read::member_since(&*replica.view(), replica.node.0)?;
     if since == 0 {
         return Ok(lacks("the entry that made it a learner".to_owned()));
@@ -46,7 +48,7 @@ pub(crate) async fn for_leader(group: &Group) -> Result<peer::Confirmed, EngineE
         Completeness::NotYet(what) => lacks(what),
         Completeness::Unknown => {
             replica.repair_queue.push_everything();
-            lacks("a search through its rows, which begins".to_owned())
+            lacks("a search of its rows, which is starting now".to_owned())
         }
     })
 }

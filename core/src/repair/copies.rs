@@ -1,19 +1,20 @@
-//! Repairing chunks and payloads that rows name and that are missing or damaged on this disk.
+//! Repairs referenced chunks and payloads that are missing or damaged on this disk.
 //!
 //! ```text
-//!   a claim was applied ─────────────────────────────> are its chunks here? no: fetch, write, record their places
+//!   a claim was applied ─────────────────────────────> are its chunks here? no: fetch, write, record their locations
 //!   the list of missing copies names this node ──────> fetch them, then commit that this node has its copy (`ShortDone`)
-//!   a reader or the scrubber found damaged bytes ────> fetch, verify, write again, change the place
-//!   recovery found bytes that nobody names ──────────> forget their places
+//!   a reader or the scrubber found damaged bytes ────> fetch, verify, rewrite, update the location
+//!   recovery found unreferenced bytes ───────────────> remove their locations
 //! ```
-//! Every member repairs its own copy. The list of missing copies is part of the group's rows, so a change of leaders loses
-//! nothing, and a member that was away finds itself on it.
+//! Every replica repairs itself. The list of missing copies is part of the group's rows, so it
+//! survives leader changes, and a replica that was offline finds itself on it.
 //!
 //! Always true:
 //! * `ShortDone` is proposed after the last frame of the copy was fsynced;
-//! * only what rows name is fetched. If they stop naming it in the meantime, its place is not recorded;
-//! * a node decides by its own rows whether bytes are needed, and only after it has applied the entry that brought them or
-//!   opened their stage.
+//! * only referenced data is fetched. If the reference disappears meanwhile, the location is not
+//!   recorded;
+//! * a node decides from its own rows whether data is needed, and only after applying the entry
+//!   that carried the data or opened its stage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -43,17 +44,18 @@ use crate::store::{ReadItemError, UncheckedItems, WriteFrameError, items_of, log
 use crate::types::KvError;
 use crate::types::content::ChunkRun;
 
-/// Between two rounds, if nothing new is noted.
+/// The interval between rounds when nothing new is queued.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Missing copies that one round fetches, at most.
 const MAX_LISTED: usize = 256;
 /// Items of the list of missing copies that one round reads, at most. Most may name other nodes.
 const MAX_LIST_ROWS: usize = 4096;
-/// Frames of one run.
+/// Concurrent frame fetches per chunk run.
 const CONCURRENT_FETCHES: usize = 3;
-/// Runs and payloads.
+/// Concurrent repairs of chunk runs and payloads.
 const CONCURRENT_REPAIRS: usize = 4;
-/// After so many that could not be fetched the others wait for the next round: the other members are probably down.
+/// After this many failed fetches, the rest wait for the next round: the other replicas are
+/// probably down.
 const MAX_FAILED: usize = 16;
 
 /// Runs until dropped.
@@ -124,7 +126,7 @@ async fn round(
 
 // ---- damaged items ----
 
-/// Reads a run that a reader could not read, and queues what is damaged or missing.
+/// Reads a chunk run that a reader failed on, and queues its damaged or missing items.
 async fn look_at_run(group: &Group, run: &ChunkRun) -> Result<(), KvError> {
     let (store, queue) = (&group.replica.store, &group.replica.repair_queue);
     let mut is_missing = false;
@@ -147,15 +149,17 @@ async fn look_at_run(group: &Group, run: &ChunkRun) -> Result<(), KvError> {
             watch,
             owed_to: None,
         }),
-        // Whether a row still names it, only a search can tell. It finds everything else that is missing, too.
+        // Only a search can tell whether a row still references it. The search also finds all other
+        // missing data.
         false => queue.push_everything(),
     }
     Ok(())
 }
 
-/// Replaces a damaged frame or payload by the bytes of another member.
+/// Replaces a damaged frame or payload with another replica's copy.
 ///
-/// No row is asked whether it names the item: its place changes only from the damaged one, and is gone when it was dropped.
+/// No row check is needed: the location is updated only if it is still the damaged one, and a
+/// dropped item has no location.
 async fn repair_item(group: &Group, item: Item) -> Result<(), WriteFrameError> {
     let store = &group.replica.store;
     let Some(place) = store.places.get(&item).map_err(unreadable)? else {
@@ -163,7 +167,7 @@ async fn repair_item(group: &Group, item: Item) -> Result<(), WriteFrameError> {
         if let Item::Payload(payload) = item
             && !queue.knows_missing_payload(payload)
         {
-            // A row named it when it was read. Only a search can tell whether one still does.
+            // A row referenced it when it was read. Only a search can tell whether one still does.
             queue.push_everything();
         }
         return Ok(());
@@ -190,7 +194,7 @@ async fn repair_item(group: &Group, item: Item) -> Result<(), WriteFrameError> {
     note_if_repaired(group, item).await
 }
 
-/// It counts as repaired when it was read back.
+/// An item counts as repaired once it has been read back.
 async fn note_if_repaired(group: &Group, item: Item) -> Result<(), WriteFrameError> {
     let store = &group.replica.store;
     match store.read_item(item).await {
@@ -208,8 +212,8 @@ fn check_room(group: &Group) -> Result<(), KvError> {
     }
 }
 
-/// The bytes of an item from another member. The damaged record here may still have a readable checksum: then they must match
-/// it.
+/// Fetches an item from another replica. If the damaged local record still has a readable checksum,
+/// the data must match it.
 async fn fetch_item(
     group: &Group,
     item: Item,
@@ -231,7 +235,7 @@ async fn fetch_item(
     let matches = store.log.matches_checksum(place, &item, &bytes).await;
     match crate::planted!("repaired-bytes-not-verified", None, matches) {
         Some(false) => {
-            let what = format!("{item}: another member has other bytes than were written here");
+            let what = format!("{item}: the copy from another replica does not match the local checksum");
             tracing::error!(what);
             Err(KvError::Damaged(what).into())
         }
@@ -241,7 +245,7 @@ async fn fetch_item(
 
 // ---- missing chunks and payloads ----
 
-/// Fetches what is queued as missing.
+/// Fetches the items that are queued as missing.
 async fn repair_missing(group: &Group) -> Result<(), JobError> {
     let queue = &group.replica.repair_queue;
     let mut missing = queue.take_missing();
@@ -265,7 +269,7 @@ pub(super) async fn fetch_all(group: &Group, missing: Vec<Missing>) -> Vec<Missi
     left.filter_map(std::future::ready).collect().await
 }
 
-/// Returns it if it is still missing. `None`: it is here now, or no row names it any more.
+/// Returns the item if it is still missing, or `None` if it is now present or no longer referenced.
 async fn fetch_missing(group: &Group, missing: Missing) -> Option<Missing> {
     let fetched = match &missing.what {
         Named::Run(run) => {
@@ -286,7 +290,8 @@ async fn fetch_missing(group: &Group, missing: Missing) -> Option<Missing> {
     }
 }
 
-/// Fetches a payload that has no place here. `watch`: from before a row was seen that names it. `Closed`: it was dropped.
+/// Fetches a payload that has no local location. `watch` must predate reading the row that
+/// references it. Returns `Closed` if it was dropped.
 async fn fetch_payload(
     group: &Group,
     payload: PayloadId,
@@ -305,8 +310,9 @@ async fn fetch_payload(
     note_if_repaired(group, item).await
 }
 
-/// Fetches the missing frames of these chunks of a run. `read_all`: reads the others, and fetches those that are damaged, too.
-/// `watch`: from before a row was seen that names the run. `Closed`: it was dropped.
+/// Fetches the missing frames of these chunks. With `read_all`, also reads the other frames and
+/// fetches damaged ones. `watch` must predate reading the row that references the run. Returns
+/// `Closed` if it was dropped.
 async fn fetch_chunks(
     group: &Group,
     run: &ChunkRun,
@@ -371,10 +377,10 @@ async fn fetch_frame(
 
 // ---- the list of missing copies ----
 
-/// Goes through the list of missing copies, again and again, for those of this node.
+/// Cycles through the list of missing copies, looking for those of this node.
 #[derive(Default)]
 struct ListedCopies {
-    /// The last item that was looked at. `None`: the list begins.
+    /// The last item scanned. `None`: start from the beginning.
     after: Option<ListKey>,
 }
 
@@ -412,7 +418,7 @@ impl ListedCopies {
     }
 }
 
-/// The next items that name this node, and where to go on. `None`: the list ends.
+/// Returns the next items for this node, and where to resume (`None` at the end of the list).
 fn next_listed(
     view: &dyn View,
     this: u64,
@@ -431,7 +437,7 @@ fn next_listed(
     Ok((mine, None))
 }
 
-/// Fetches a copy of the list, and has it committed that it is here.
+/// Fetches a listed copy, and commits that this node now has it.
 async fn repair_listed(
     group: &Group,
     member: &row::Member,
@@ -439,18 +445,18 @@ async fn repair_listed(
 ) -> Result<(), KvError> {
     let run = short.run.as_ref().map(ChunkRun::of_row);
     let Some(Ok(run)) = run else {
-        let what = format!("{stage:?} on the list of missing copies does not name its chunks");
+        let what = format!("the entry for {stage:?} on the list of missing copies does not specify its chunks");
         return Err(KvError::Damaged(what));
     };
     let watch = group.replica.stage_watches.watch(stage);
-    // An item is on the list as long as a row names the chunks.
+    // An item stays on the list only while a row references the chunks.
     if !read::has_missing_copies(&*group.replica.view(), stage).map_err(unreadable)? {
         return Ok(());
     }
     let chunks = first..first.saturating_add(short.count);
     let fetched = match fetch_chunks(group, &run, chunks, true, &watch).await {
         Ok(()) => Ok(()),
-        // The list will not have it any more; or it is another list, of an installed snapshot.
+        // The item is leaving the list, or an installed snapshot has replaced the list.
         Err(WriteFrameError::Closed) => return Ok(()),
         Err(WriteFrameError::OtherBytes(what)) => return Err(KvError::Damaged(what)),
         Err(WriteFrameError::Failed(error)) => Err(error),
@@ -468,10 +474,10 @@ async fn repair_listed(
     fetched
 }
 
-// ---- bytes that nobody names ----
+// ---- unreferenced data ----
 
-/// Forgets frames and copies of payloads that recovery found in the log and that no row names. Without this they would stay
-/// for ever: the entry that dropped them may have been applied before the crash.
+/// Drops unreferenced frames and payload copies that recovery found in the log. Otherwise they
+/// would stay forever: the entry that dropped them may have been applied before the crash.
 async fn judge_recovered(group: &Group) -> Result<(), EngineError> {
     let replica = &group.replica;
     crate::planted!("recovered-frames-not-judged" => return Ok(()));
@@ -491,8 +497,8 @@ async fn judge_recovered(group: &Group) -> Result<(), EngineError> {
 
 async fn forget_unnamed(group: &Group, recovered: &UncheckedItems) -> Result<(), EngineError> {
     let replica = &group.replica;
-    // One view for all vshards: a payload may move from one key to another in the meantime. What this view does not name, no
-    // later one does.
+    // Use one view for all shards, because a payload may move between keys meanwhile. Data that is
+    // unreferenced in this view stays so in later ones.
     let view: Arc<dyn View> = replica.view().into();
     let mut payloads = recovered.payloads.clone();
     let mut by_vshard: BTreeMap<VShard, BTreeSet<StageId>> = BTreeMap::new();
@@ -500,7 +506,7 @@ async fn forget_unnamed(group: &Group, recovered: &UncheckedItems) -> Result<(),
         by_vshard.entry(*vshard).or_default().insert(*stage);
     }
     if !payloads.is_empty() {
-        // Any key may name a payload.
+        // Any key may reference a payload.
         for owned in read::vshards(&*view)? {
             by_vshard.entry(owned.vshard).or_default();
         }
@@ -538,7 +544,7 @@ async fn forget_unnamed(group: &Group, recovered: &UncheckedItems) -> Result<(),
     replica.store.forget(dropped.iter())
 }
 
-/// What planted bugs do wrong: the damaged copy is taken for the repaired one.
+/// For a planted bug: uses the damaged copy as the repaired one.
 #[cfg(feature = "planted")]
 async fn damaged_bytes(group: &Group, place: Place) -> Result<Bytes, WriteFrameError> {
     let bytes = group.replica.store.log.read_unverified(place).await;

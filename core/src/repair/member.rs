@@ -1,35 +1,40 @@
-//! Repairing a member that damage put out of service, with a snapshot of the group's leader.
+//! Repairs a replica that is out of service because of damage, using a snapshot from the group's
+//! leader.
 //!
 //! ```text
 //!   damaged                                     repair
 //!   its log: the vote, the newest entries or    install a snapshot, empty the log up to it, vote for itself in an unused term,
-//!     one that is not applied are lost            take part again
+//!     one that is not applied are lost            rejoin
 //!   its log went backwards, as its leader found  mark the log as damaged, then as above
-//!   its rows: a block that no copy of a run     give the leadership away, install a snapshot, take part again; log and vote stay
-//!     has
-//!   stopped or not started: something could     purge damaged entries that are applied, take part again; if one that is not
+//!   its rows: a block is damaged in both        transfer the leadership, install a snapshot, rejoin; log and vote stay
+//!     copies of an SSTable
+//!   stopped or not started: something could     purge damaged entries that are applied, rejoin; if one that is not
 //!     not be read                                 applied is damaged: as above for the log
 //! ```
-//! A member that lost a part of its log has promised more than it knows. It may have voted in a term that it does not
-//! remember, and the leader counts entries that it acknowledged. So before it votes or acknowledges again:
-//! * it holds everything up to the newest entry of a leader that knew of this run of the member. Before that,
-//!   acknowledgements of an earlier run might still reach the leader. A majority confirmed that leader afterwards, and was
-//!   found without this member: so no other leader was elected by a vote that is forgotten here;
-//! * it has voted for itself in a term in which it cannot have voted before (`vote_in_unused_term`). The leader hears of that
-//!   term, steps down, and counts acknowledgements anew.
+//! A replica that lost part of its log has made promises that it no longer knows of. It may have
+//! voted in a term that it has forgotten, and the leader still counts entries that it acknowledged.
+//! So before it votes or acknowledges again:
+//! * it holds everything up to the newest entry of a leader that knew of the replica's current
+//!   boot. Before that point, acknowledgments from an earlier boot might still reach the leader. A
+//!   majority without this replica confirmed that leader afterward, so no other leader was elected
+//!   with a forgotten vote;
+//! * it has voted for itself in a term in which it cannot have voted before
+//!   (`vote_in_unused_term`). The leader learns of that term, steps down, and resets its count of
+//!   acknowledgments.
 //!
 //! Always true:
-//! * while its log is repaired, the log is marked as doubtful: after a crash the member takes no part, and the repair begins
-//!   again;
-//! * the snapshot is the answer to a question of this run, never a late message;
-//! * its rows never go back: a snapshot that is older than they are is not installed;
-//! * a member that stopped for another reason than what it could not read stays stopped: it would only stop again.
+//! * during a log repair, the log is marked as doubtful: after a crash the replica does not
+//!   participate, and the repair restarts;
+//! * the snapshot is the response to a request of this boot, never a delayed message;
+//! * its rows never go backward: a snapshot that is older than the rows is not installed;
+//! * a replica that stopped for any reason other than unreadable data stays stopped, because it
+//!   would only stop again.
 //!
-//! Without this repair a damaged voter would stay out of service for ever, and the next failure would cost the group its
-//! majority.
+//! Without this repair, a damaged voter would stay out of service forever, and the next failure
+//! would cost the group its quorum.
 //!
-//! Elsewhere: the repair of a group without other members (`node::recover`), receiving and installing a snapshot
-//! (`replica::snapshot_receiver`, `group::install`).
+//! Elsewhere: repairing a group without other replicas (`node::recover`), receiving and installing
+//! a snapshot (`replica::snapshot_receiver`, `group::install`).
 
 use std::io;
 use std::sync::Arc;
@@ -56,36 +61,37 @@ use crate::replica::snapshot_receiver::{ReceivedSnapshot, mark_of, receive};
 use crate::state::read;
 use crate::types::KvError;
 
-/// Between two looks for damage, and two attempts to repair it.
+/// The interval between damage checks, and between repair attempts.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Between two warnings that a member is still not repaired.
+/// The interval between warnings that a replica is still not repaired.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// For a leader to make a checkpoint and answer. If it needs longer, the next question finds the checkpoint nearly done.
+/// The time for a leader to write a checkpoint and respond. If it needs longer, the next request
+/// finds the checkpoint nearly done.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(4);
-/// For a leader to be confirmed by a majority, and to apply its newest entry.
+/// The time for a leader to be confirmed by a majority and to apply its newest entry.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes of the log that are verified together.
 const VERIFY_BYTES: u64 = 1 << 20;
 
-/// Why a member could not be repaired now, or a leader not help. It is tried again.
+/// Why a repair attempt failed, on the replica or on the leader. It is retried.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RepairError {
-    /// Nobody who answered leads the group. The last answer says more.
-    #[error("no leader gave a snapshot: {0}")]
+    /// No node that responded is the leader. Holds the last response.
+    #[error("no leader provided a snapshot: {0}")]
     NoLeader(String),
     /// The leader's snapshot is older than the rows here. A later one will not be.
-    #[error("a snapshot at {snapshot} came, and {applied} is applied")]
+    #[error("the snapshot at index {snapshot} is older than the applied index {applied}")]
     OldSnapshot { snapshot: u64, applied: u64 },
     /// The leader's newest checkpoint lacks entries that this member may have acknowledged.
-    #[error("the checkpoint ends at {checkpoint}, before {last}")]
+    #[error("the leader's checkpoint ends at index {checkpoint}, before its last entry {last}")]
     OldCheckpoint { checkpoint: u64, last: u64 },
-    /// A part is missing that every member must have.
+    /// A required part is missing.
     #[error("{0}")]
     Incomplete(&'static str),
-    #[error("the group does not run here")]
+    #[error("the group is not running on this node")]
     NotRunning,
-    /// This node must not take part at all.
+    /// This node is excluded from the cluster.
     #[error("{0}")]
     Refused(String),
     #[error(transparent)]
@@ -103,14 +109,14 @@ pub(crate) enum RepairError {
     Io(#[from] io::Error),
 }
 
-/// What must be repaired.
+/// The kind of fault to repair.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Fault {
     Log,
     /// The leader has found that the log lacks entries that this member acknowledged.
     LogWentBackwards,
     Rows,
-    /// openraft has ended, for this reason.
+    /// openraft has stopped, for this reason.
     Stopped(String),
 }
 
@@ -119,15 +125,15 @@ impl Fault {
     fn repaired(&self) -> String {
         match self {
             Fault::Log | Fault::LogWentBackwards => {
-                "its log was damaged; repaired with a snapshot of its leader".to_owned()
+                "its log was damaged; repaired with a snapshot from its leader".to_owned()
             }
-            Fault::Rows => "its rows were damaged; replaced by those of its leader".to_owned(),
-            Fault::Stopped(why) => format!("{why}; started again"),
+            Fault::Rows => "its rows were damaged; replaced with its leader's rows".to_owned(),
+            Fault::Stopped(why) => format!("{why}; restarted"),
         }
     }
 }
 
-/// Repairs this node's member of a group that has others. Runs until dropped.
+/// Repairs this node's replica of a replicated group. Runs until dropped.
 pub(crate) async fn run(group: Arc<Group>) {
     let mut warned_at = None;
     loop {
@@ -138,7 +144,7 @@ pub(crate) async fn run(group: Arc<Group>) {
         };
         match repair(&group, &fault).await {
             Ok(()) => {
-                tracing::warn!(group = %group.id, ?fault, "takes part again");
+                tracing::warn!(group = %group.id, ?fault, "the replica was repaired and has rejoined its group");
                 let store = &group.replica.store;
                 store
                     .damage
@@ -146,9 +152,9 @@ pub(crate) async fn run(group: Arc<Group>) {
             }
             Err(error) if warned_at.is_none_or(|at: Instant| at.elapsed() >= WARNING_INTERVAL) => {
                 warned_at = Some(clock::now());
-                tracing::warn!(group = %group.id, ?fault, %error, "not repaired yet");
+                tracing::warn!(group = %group.id, ?fault, %error, "the replica is not repaired yet");
             }
-            Err(error) => tracing::debug!(group = %group.id, ?fault, %error, "not repaired yet"),
+            Err(error) => tracing::debug!(group = %group.id, ?fault, %error, "the replica is not repaired yet"),
         }
     }
 }
@@ -184,7 +190,7 @@ async fn repair(group: &Arc<Group>, fault: &Fault) -> Result<(), RepairError> {
         Fault::Log if damaged_log::reason_not_to_vote(group).is_some() => repair_log(group).await,
         Fault::LogWentBackwards => {
             let what = "its log lacks entries that it acknowledged";
-            tracing::error!(group = %group.id, what, "damage");
+            tracing::error!(group = %group.id, what, "the replica is damaged");
             until_written(|ack| group.log.declare_tail_lost(group.id, ack)).await?;
             stop(group).await;
             group.set_status(group.status_when_damaged(what));
@@ -197,7 +203,7 @@ async fn repair(group: &Arc<Group>, fault: &Fault) -> Result<(), RepairError> {
             stop(group).await;
             let installed = install(group, received, false).await;
             drop(alone);
-            // In any case: its log and its vote are undamaged.
+            // Restart even if the installation failed: the log and the vote are intact.
             let started = start(group).await;
             installed.and(started)
         }
@@ -213,7 +219,7 @@ async fn repair(group: &Arc<Group>, fault: &Fault) -> Result<(), RepairError> {
             if let Some(worst) = damaged.last()
                 && let Err(error) = checkpoint::purge_damaged_while_stopped(group, *worst).await
             {
-                tracing::warn!(group = %group.id, %error, "damaged entries stay for now");
+                tracing::warn!(group = %group.id, %error, "could not purge damaged entries yet");
             }
             start(group).await
         }
@@ -226,7 +232,7 @@ fn is_any_unapplied(damaged: &[u64], applied: Option<u64>) -> bool {
     damaged.iter().any(|index| Some(*index) > applied)
 }
 
-/// See the head of this file.
+/// See the file header.
 async fn repair_log(group: &Arc<Group>) -> Result<(), RepairError> {
     let alone = group.installer.lock_directory().await;
     let (received, leader_vote) = leader_snapshot(group).await?;
@@ -260,7 +266,7 @@ async fn give_leadership_away(group: &Group) {
     }
     if let Some(to) = raft.transfer_target() {
         let asked = clock::timeout(TRANSFER_TIMEOUT, raft.request_transfer(to)).await;
-        tracing::debug!(group = %group.id, to = to.0, ?asked, "gives its leadership away");
+        tracing::debug!(group = %group.id, to = to.0, ?asked, "transferring the leadership");
     }
     let deadline = clock::now() + TRANSFER_TIMEOUT;
     while raft.status().leads && clock::now() < deadline {
@@ -268,14 +274,16 @@ async fn give_leadership_away(group: &Group) {
     }
 }
 
-/// A snapshot of the leader with everything that is committed, received here; and the leader's vote.
+/// Receives a snapshot with all committed entries from the leader, and returns it with the leader's
+/// vote.
 async fn leader_snapshot(
     group: &Arc<Group>,
 ) -> Result<(ReceivedSnapshot, peer::RaftVote), RepairError> {
     let peers = group.peers.clone();
     let peers = peers.ok_or(RepairError::Incomplete("there are no peers"))?;
-    let mut why = "nobody else is a member".to_owned();
-    // All at once: those that do not lead say so, and one that cannot be reached delays nobody.
+    let mut why = "the group has no other replicas".to_owned();
+    // Contact all nodes concurrently: followers say that they do not lead, and an unreachable node
+    // causes no delay.
     let asked = others(group).into_iter().map(|node| {
         let what = ask::What::BringBack(peer::BringBack {});
         let answer = peers.ask(node, group.id, what, CHECKPOINT_TIMEOUT);
@@ -286,7 +294,7 @@ async fn leader_snapshot(
         let offer = match answer {
             Ok(reply::What::Brought(offer)) => offer,
             Ok(_) => {
-                why = format!("node {}: no answer to the question", node.0);
+                why = format!("node {}: unexpected response type", node.0);
                 continue;
             }
             Err(error) => {
@@ -308,8 +316,8 @@ async fn leader_snapshot(
     Err(RepairError::NoLeader(why))
 }
 
-/// Nodes that may lead. The members and voters that this copy knows come first. There may be others by now, and its rows may be
-/// damaged: so all known nodes follow.
+/// Nodes that may be the leader. The members and voters known to this replica come first. All other
+/// known nodes follow, because the membership may have changed and the rows may be damaged.
 fn others(group: &Group) -> Vec<NodeId> {
     let mut nodes: Vec<NodeId> = Vec::new();
     let members = read::members(&*group.replica.view()).unwrap_or_default();
@@ -324,7 +332,7 @@ fn others(group: &Group) -> Vec<NodeId> {
     nodes
 }
 
-/// Ends openraft on this member, and whatever it was about to apply.
+/// Stops openraft on this replica, and cancels any pending apply.
 pub(crate) async fn stop(group: &Group) {
     group.set_status(MemberStatus::Starting);
     let raft = group.raft();
@@ -336,8 +344,8 @@ pub(crate) async fn stop(group: &Group) {
     group.replica.new_driver();
 }
 
-/// Installs a snapshot while openraft does not run, and lets the log begin after it. `is_doubtful`: no entry in the log is
-/// certain.
+/// Installs a snapshot while openraft is stopped, and purges the log up to it. With `is_doubtful`,
+/// no log entry can be trusted.
 async fn install(
     group: &Arc<Group>,
     received: ReceivedSnapshot,
@@ -354,19 +362,21 @@ async fn install(
         });
     }
     let (id, log) = (group.id, &group.log);
-    // Later entries may have been acknowledged. They stay if the log is certain and has the snapshot's last entry.
+    // Later entries may have been acknowledged. Keep them if the log is trusted and has the
+    // snapshot's last entry.
     let follows = !is_doubtful && log.entry_id(id, at.index) == Some(at);
     if !follows {
-        // Otherwise they were never committed, or are not certain, and the leader sends them again. They are truncated before
-        // the installation, because openraft does not start on a log that has other entries than the rows. The snapshot's own
-        // last entry stays: its payload may be one that the rows name.
+        // Otherwise they are uncommitted or untrusted, and the leader resends them. Truncate before
+        // installing, because openraft does not start on a log that conflicts with the rows. Keep
+        // the snapshot's own last entry: the rows may reference its payload.
         let before = match log.entry_id(id, at.index) == Some(at) {
             true => Some(at.index),
             false => at.index.checked_sub(1),
         };
         let mut removed = Ok(());
         until_written(|ack| {
-            // At once: a checkpoint of the table of places would otherwise be called complete with them.
+            // Remove them at once. Otherwise a checkpoint of the location index could be marked
+            // complete while it contains them.
             let mut dropped = log
                 .truncate_after(id, before, ack)?
                 .into_iter()
@@ -389,7 +399,8 @@ pub(crate) async fn start(group: &Group) -> Result<(), RepairError> {
     if let MemberStatus::Refused(why) = group.status() {
         return Err(RepairError::Refused(why));
     }
-    // openraft takes the entries in its log for durable and acknowledges them, so they must be.
+    // openraft assumes that the entries in its log are durable and acknowledges them, so sync
+    // first.
     let durable = group.log.sync().await;
     group.replica.resume();
     if let Err(error) = durable {
@@ -405,7 +416,7 @@ pub(crate) async fn start(group: &Group) -> Result<(), RepairError> {
             Ok(())
         }
         Err(error) => {
-            // It takes no part, and the next round looks at it again.
+            // The replica stays out of service, and the next round retries.
             group.set_status(group.status_when_damaged(&error));
             Err(error.into())
         }
@@ -436,8 +447,9 @@ pub(crate) async fn until_written(
 
 /// The leader's side.
 impl Group {
-    /// Offers a checkpoint with everything up to this leader's newest entry, and keeps it for the member that asked. Messages
-    /// of an earlier run of that member must not be heard any more: the caller makes sure of that.
+    /// Offers a checkpoint that includes this leader's newest entry, and holds it for the
+    /// requesting replica. The caller must ensure that messages from that replica's earlier boots
+    /// are already rejected.
     pub(crate) async fn snapshot_for_repair(
         self: &Arc<Self>,
     ) -> Result<peer::Install, RepairError> {
@@ -468,7 +480,7 @@ impl Group {
     /// Waits until a majority has confirmed this leader after this call, and it has applied everything up to `last`.
     async fn confirm_leader(&self, raft: &RaftHandle, last: u64) -> Result<(), RepairError> {
         let index = clock::timeout(CONFIRM_TIMEOUT, raft.read_index()).await;
-        let index = index.map_err(|_| RaftError::Timeout("no majority in time"))??;
+        let index = index.map_err(|_| RaftError::Timeout("a majority did not respond in time"))??;
         let applied = raft.wait_until_applied(index.max(last), CONFIRM_TIMEOUT);
         Ok(applied.await?)
     }
@@ -480,7 +492,7 @@ mod tests {
 
     /// The first entry of a log has index 0, and a member that has applied nothing has not applied that one either.
     #[test]
-    fn a_damaged_first_entry_is_not_taken_for_applied() {
+    fn damaged_first_entry_is_not_treated_as_applied() {
         assert!(is_any_unapplied(&[0], None));
         assert!(!is_any_unapplied(&[0], Some(0)));
         assert!(is_any_unapplied(&[0, 3], Some(2)));

@@ -18,11 +18,11 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 impl Node {
     pub(super) async fn compact_for_operator(&self, run: &Run) -> Result<(), KvError> {
         if self.has_unreadable_rows() {
-            let why = "rows are damaged, and may name bytes that look like garbage; `minikv repair` says more";
+            let why = "rows are damaged and may reference data that looks like garbage; run `minikv repair` for details";
             return Err(KvError::Damaged(why.to_owned()));
         }
         if self.waits_for_backup() {
-            let why = "a backup reads this node; try again when it has ended";
+            let why = "a backup is reading from this node; try again when it has finished";
             return Err(KvError::Unavailable(why.to_owned()));
         }
         self.release_due().await?;
@@ -33,7 +33,7 @@ impl Node {
         let unused: u64 = sealed
             .map(|segment| u64::from(segment.length).saturating_sub(self.live_in(&segment)))
             .sum();
-        // Others write meanwhile, so the size of the log alone says nothing.
+        // Writes continue meanwhile, so the log size alone does not show progress.
         let note = || {
             let left = self.sealed_segments();
             let deleted = before.iter().filter(|(name, _)| !left.contains_key(name));
@@ -57,11 +57,11 @@ impl Node {
         Ok(())
     }
 
-    /// Turns into garbage what the background work would within its next rounds.
+    /// Releases now the data that background jobs would release in their next rounds.
     async fn release_due(&self) -> Result<(), KvError> {
-        // What a failed sweep leaves is reported as unreleased.
+        // If the sweep fails, the remainder is reported as unreleased.
         if let Err(error) = self.sweep_now().await {
-            tracing::warn!(%error, "not everything was released before compaction");
+            tracing::warn!(%error, "could not release all unreferenced data before compaction");
         }
         let groups = self.router.groups.all();
         if let Some(due) = groups.filter_map(|it| it.replica.all_forgotten_at()).max() {
@@ -79,7 +79,7 @@ impl Node {
         Ok(bytes)
     }
 
-    /// The length of each segment that is not written any more.
+    /// The length of each sealed segment.
     fn sealed_segments(&self) -> BTreeMap<(Stream, u32), u64> {
         let segments = self.log.segments().into_iter();
         let sealed = segments.filter(|segment| !segment.open);

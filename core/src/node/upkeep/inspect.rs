@@ -1,14 +1,15 @@
-//! `minikv verify`: finds everything on this node that is damaged or missing, and names the objects that are concerned.
+//! `minikv verify`: finds all damaged or missing data on this node, and reports the affected
+//! objects.
 //!
 //! ```text
 //!   known damage ──┐
-//!   --deep: a pass of the scrubber ──> damaged files, entries, items ──> every row: does it name one of these, or bytes that have
-//!                                                                        no place here? ──> the object's name
+//!   --deep: a pass of the scrubber ──> damaged files, entries, items ──> every row: does it reference one of these, or data with
+//!                                                                        no location here? ──> the object's name
 //! ```
 //! Always true:
-//! * bytes count as missing only if a row still names them after their place was looked up in vain;
-//! * damaged bytes that no row names concern nobody, and are not reported;
-//! * what the list of missing copies names is on its way, and no damage.
+//! * data counts as missing only if a row still references it after the location lookup failed;
+//! * damaged data that no row references is harmless, and is not reported;
+//! * data on the list of missing copies is being fetched, and does not count as damage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use crate::store::repair_queue::Named;
 use crate::store::{ReadItemError, Store, items_of};
 use crate::types::{KvError, Usage};
 
-/// Rows that are looked at without a pause.
+/// Rows that are scanned without yielding.
 const MAX_ROWS: usize = 1024;
 
 /// Something that is damaged or missing.
@@ -40,26 +41,26 @@ pub(super) struct Found {
 }
 
 pub(super) enum Subject {
-    /// A file, an entry, or an item of a group whose rows could not be looked through.
+    /// A file, an entry, or an item of a group whose rows could not be scanned.
     Damaged(Damaged),
-    /// Bytes that this row names.
+    /// Data that this row references.
     Content {
         group: GroupId,
         row: Bytes,
         vshard: VShard,
         named: Named,
     },
-    /// A position of the log of which nobody knows what lay there.
+    /// A log position whose former content is unknown.
     Spot,
     /// A log segment that is missing or truncated.
     Segment(Stream, u32),
-    /// Another file of the data directory is missing. The line that reports it.
+    /// Another missing file of the data directory. Holds the line that reports it.
     File(String),
     /// The group does not serve here.
     Group(GroupId),
 }
 
-/// Everything that is damaged or missing, as far as it is reported, and how much more there is.
+/// The findings up to the report limit, and the number of further ones.
 #[derive(Default)]
 pub(super) struct Inspected {
     pub found: Vec<Found>,
@@ -70,7 +71,7 @@ pub(super) struct Inspected {
 /// Items that do not verify, with the reason.
 type DamagedItems = Arc<BTreeMap<Item, String>>;
 
-/// A row that names damaged or missing bytes.
+/// A row that references damaged or missing data.
 struct Suspect {
     row: Bytes,
     named: Named,
@@ -191,7 +192,7 @@ impl Node {
         Ok(inspected)
     }
 
-    /// Looks through all rows for damaged and missing bytes.
+    /// Scans all rows for references to damaged or missing data.
     async fn compare(&self, run: &Run, items: DamagedItems, inspected: &mut Inspected) {
         let mut usage = Usage::default();
         for group in self.router.groups.data() {
@@ -209,8 +210,9 @@ impl Node {
             };
             let compared = self.compare_group(&group, &items, inspected, &mut seen);
             let Err(error) = compared.await else { continue };
-            // The damaged file is reported already. Of what these rows name, only the bytes can be named.
-            tracing::warn!(group = %group.id, %error, "rows were not compared with bytes");
+            // The damaged file is already reported. Without its rows, damaged items cannot be
+            // mapped to objects.
+            tracing::warn!(group = %group.id, %error, "could not check rows against the stored data");
             for (item, why) in items.iter().filter(|(item, _)| item.group() == group.id) {
                 inspected.add(Found {
                     subject: Subject::Damaged(Damaged::Item(*item)),
@@ -261,7 +263,7 @@ impl Node {
         Ok(())
     }
 
-    /// The object may have been overwritten or deleted while its bytes were looked for.
+    /// Checks again, because the object may have been overwritten or deleted during the lookup.
     async fn confirm(
         &self,
         group: &Group,
@@ -311,7 +313,7 @@ impl Node {
         }
     }
 
-    /// Whether it is intact by now, or nothing needs it any more.
+    /// Whether the subject is now intact or no longer needed.
     pub(super) async fn is_repaired(&self, subject: &Subject) -> bool {
         match subject {
             Subject::Damaged(Damaged::File(group, file)) => {
@@ -378,7 +380,7 @@ impl Node {
     }
 }
 
-/// Whether this node's copy must have everything that its rows name.
+/// Whether this replica must have all data that its rows reference.
 fn is_full_member(group: &Group) -> Result<bool, EngineError> {
     if group.peers.is_none() {
         return Ok(true);
@@ -391,7 +393,7 @@ fn is_full_member(group: &Group) -> Result<bool, EngineError> {
     Ok(group.floor() == 0 && members.iter().any(this))
 }
 
-/// Looks at the next rows of a vshard.
+/// Scans the next rows of a shard.
 fn look(
     view: &dyn View,
     store: &Store,
@@ -444,7 +446,7 @@ fn items_of_named(named: &Named) -> Vec<Item> {
     }
 }
 
-/// What is wrong with these bytes, if anything is: the first fault, and how many more there are.
+/// Describes the first fault in this data, if any, and the number of further ones.
 fn faults(
     view: &dyn View,
     store: &Store,
@@ -453,7 +455,7 @@ fn faults(
     items: &BTreeMap<Item, String>,
 ) -> Result<Option<String>, EngineError> {
     let (mut first, mut more) = (None, 0);
-    // Chunks that are on their way; read only if something is missing.
+    // Chunks that are being fetched; read only if something is missing.
     let mut awaited = None;
     for item in items_of_named(named) {
         let what = match (items.get(&item), store.locate(&item)?) {

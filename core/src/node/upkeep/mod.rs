@@ -1,14 +1,16 @@
-//! Upkeep that an operator asks for: `minikv verify`, `repair` and `compact`.
+//! Operator-requested maintenance: `minikv verify`, `repair` and `compact`.
 //!
 //! ```text
-//!   begin_upkeep ── is it under way already? ── no ──> a task of the node ──> UpkeepReport <── upkeep, asked again and again
+//!   begin_upkeep ── is it under way already? ── no ──> a task of the node ──> UpkeepReport <── upkeep, polled
 //!                                          └─ yes ─> its report
 //! ```
 //! Always true:
-//! * the same work is not done twice at once: whoever asks while it is under way gets the report of that run;
-//! * it goes on when nobody asks any more, and ends with the node.
+//! * the same operation never runs twice at once: a request for a running operation returns that
+//!   run's report;
+//! * an operation continues when it is no longer polled, and ends when the node stops.
 //!
-//! Elsewhere: the background work that does the same all the time, slowly (`background`, `repair`).
+//! Elsewhere: background jobs that do the same work continuously and slowly (`background`,
+//! `repair`).
 
 mod compact;
 mod inspect;
@@ -26,48 +28,48 @@ use crate::types::KvError;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Upkeep {
-    /// Looks for the bytes that rows name.
+    /// Checks that the data that rows reference exists.
     Verify,
-    /// Reads all bytes, too.
+    /// Also reads all data.
     VerifyDeep,
-    /// As `VerifyDeep`, and waits until what it found is repaired, as far as that is possible.
+    /// Like `VerifyDeep`, and then waits until all repairable damage is repaired.
     Repair,
     /// A round of compaction.
     Compact,
 }
 
-/// What a run does now. `UpkeepReport::done` and `total` count what is named here.
+/// The current phase of a run. Each variant documents the unit of `UpkeepReport::done` and `total`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Phase {
     /// Bytes.
     #[default]
     Reading,
-    /// Objects and parts of uploads, about.
+    /// Objects and upload parts, approximately.
     Comparing,
-    /// Damaged things.
+    /// Damaged items.
     Repairing,
-    /// Bytes that may be given back, at most.
+    /// An upper bound of the reclaimable bytes.
     Compacting,
 }
 
-/// How far a run is, and what came of it.
+/// The progress and result of a run.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct UpkeepReport {
     pub running: bool,
     pub phase: Phase,
     pub done: u64,
     pub total: u64,
-    /// Objects and parts of uploads whose bytes were looked for.
+    /// Objects and upload parts whose data was looked up.
     pub objects: u64,
     /// Bytes that were read and checked.
     pub read_bytes: u64,
     /// At most `MAX_REPORTED`.
     pub damage: Vec<DamageReport>,
-    /// Damaged things that are not in `damage`.
+    /// The number of findings that are not in `damage`.
     pub more_damage: u64,
-    /// What is no damage and not complete yet: copies that are on their way.
+    /// Pending work that is not damage: copies that are being fetched.
     pub waits: Vec<String>,
-    /// Room that compaction gave back.
+    /// Bytes that compaction reclaimed.
     pub freed_bytes: u64,
     /// Bytes of deleted objects that compaction cannot reclaim before the release delay has passed.
     pub unreleased_bytes: u64,
@@ -79,22 +81,22 @@ pub struct UpkeepReport {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DamageReport {
     pub what: String,
-    /// Bucket and key of the object that is concerned.
+    /// Bucket and key of the affected object.
     pub object: Option<String>,
-    /// It is intact again, or nothing needs it any more.
+    /// It is intact again or no longer needed.
     pub repaired: bool,
     /// What to do about it, if it could not be repaired.
     pub fix: Option<String>,
 }
 
-/// Things that a report names.
+/// The maximum number of findings in a report.
 const MAX_REPORTED: usize = 1000;
 
 /// The last run of each kind since the start.
 #[derive(Default)]
 pub(super) struct UpkeepRuns(Mutex<BTreeMap<Upkeep, Arc<Mutex<UpkeepReport>>>>);
 
-/// Tells how far the work is. When it is dropped, the run has ended.
+/// Reports progress. Dropping it marks the run as finished.
 struct Run(Arc<Mutex<UpkeepReport>>);
 
 impl Run {
@@ -115,10 +117,10 @@ impl Drop for Run {
     }
 }
 
-const INTERRUPTED: &str = "the node stopped before this was finished";
+const INTERRUPTED: &str = "the node stopped before the operation finished";
 
 impl Node {
-    /// Begins this work, unless it is under way. It goes on in the background.
+    /// Starts this operation in the background, unless it is already running.
     pub fn begin_upkeep(self: &Arc<Self>, what: Upkeep) -> UpkeepReport {
         let mut runs = self.upkeep.0.lock();
         if let Some(known) = runs.get(&what) {
@@ -129,7 +131,7 @@ impl Node {
         }
         let begun = UpkeepReport {
             running: !self.stopping.load(Ordering::Acquire),
-            // Replaced when the work ends by itself.
+            // Replaced when the operation runs to its end.
             error: Some(INTERRUPTED.to_owned()),
             ..UpkeepReport::default()
         };
@@ -152,7 +154,7 @@ impl Node {
         begun
     }
 
-    /// The last run of this work since the start. `None`: there was none.
+    /// The last run of this operation since the node started, if any.
     pub fn upkeep(&self, what: Upkeep) -> Option<UpkeepReport> {
         let run = self.upkeep.0.lock().get(&what).cloned();
         run.map(|run| run.lock().clone())
@@ -194,7 +196,7 @@ mod tests {
 
     /// Two operators, or one who repeats a command that was interrupted.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn whoever_asks_again_gets_the_report_of_the_same_run() {
+    async fn repeated_request_gets_the_report_of_the_same_run() {
         let dir = tempfile::tempdir().unwrap();
         let node = start(dir.path()).await;
         let kv = node.kv();
@@ -211,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn compaction_says_what_it_gave_back() {
+    async fn compaction_reports_the_reclaimed_bytes() {
         let dir = tempfile::tempdir().unwrap();
         let node = start(dir.path()).await;
         let kv = node.kv();

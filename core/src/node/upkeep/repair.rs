@@ -1,9 +1,11 @@
-//! `minikv repair`: reads everything, waits until what is damaged or missing was repaired, and says what to do about the rest.
+//! `minikv repair`: reads everything, waits for damaged or missing data to be repaired, and gives
+//! advice for the rest.
 //!
 //! Always true:
-//! * it repairs nothing itself: files are written again from their twins (`background::twin_repair`), and bytes of other members
-//!   replace those that are damaged or missing here (`repair`). Both begin as soon as damage is found;
-//! * something counts as repaired when it was read back from this disk.
+//! * it repairs nothing itself: files are restored from their mirror copies
+//!   (`background::twin_repair`), and damaged or missing data is fetched from other replicas
+//!   (`repair`). Both start as soon as damage is found;
+//! * data counts as repaired once it has been read back from this disk.
 
 use std::time::Duration;
 
@@ -16,13 +18,13 @@ use crate::node::background::Damaged;
 use crate::types::KvError;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long other nodes may repair nothing before the rest is given up.
+/// How long to wait without progress from other nodes before giving up.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Node {
     pub(super) async fn repair(&self, run: &Run) -> Result<(), KvError> {
         let inspected = self.inspect(run, true).await?;
-        // What rows name and this node lacks is fetched after a search through all rows.
+        // Referenced data that this node lacks is fetched after a search of all rows.
         let missing = |found: &Found| matches!(found.subject, Subject::Content { .. });
         if inspected.found.iter().any(missing) {
             let groups = self.router.groups.data();
@@ -43,7 +45,7 @@ impl Node {
             if done > before {
                 progress_at = clock::now();
             }
-            // A node that is alone has repaired everything by now that has a second copy.
+            // By now, a standalone node has repaired everything that has a mirror copy.
             let is_alone = self.transport.is_none();
             if done == repaired.len() || is_alone || clock::now() - progress_at > PROGRESS_TIMEOUT {
                 break;
@@ -65,17 +67,17 @@ impl Node {
     /// What an operator can do about something that could not be repaired.
     fn advice(&self, about: &Subject) -> String {
         let ask_others =
-            "see that all nodes run (`minikv cluster status`), then run `minikv repair` again";
+            "check that all nodes are running (`minikv cluster status`), then run `minikv repair` again";
         let recover = |group: GroupId| {
             format!(
-                "`minikv recover --group {}` on the stopped server says what is lost",
+                "stop the server and run `minikv recover --group {}` to see what is lost",
                 group.0
             )
         };
         let is_alone = self.transport.is_none();
         match about {
             Subject::Spot => {
-                "nothing, if no object is named here: these bytes are probably not needed any more"
+                "no action is needed if no object is listed here: this data is probably no longer in use"
                     .to_owned()
             }
             Subject::File(_) => "restore the file from a copy of the data directory".to_owned(),
