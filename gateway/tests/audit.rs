@@ -1,4 +1,4 @@
-//! The audit trail of a real server: who did what, and who was refused.
+//! The audit trail of a real server: who did what, and who was denied.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -60,7 +60,7 @@ fn records(dir: &Path, args: &[&str]) -> Vec<Value> {
         .collect()
 }
 
-/// Records are in the store about a second after the answer.
+/// Records reach the store about a second after the response.
 fn wait_for(dir: &Path, args: &[&str]) -> Vec<Value> {
     let began = Instant::now();
     loop {
@@ -72,9 +72,9 @@ fn wait_for(dir: &Path, args: &[&str]) -> Vec<Value> {
     }
 }
 
-/// A team misses a file, and asks who deleted it. Bob had tried before, and was refused.
+/// A team wants to know who deleted a missing file. Bob had tried earlier and was denied.
 #[test]
-fn who_deleted_this_is_answered() {
+fn trail_shows_who_deleted_an_object() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let server = start(dir);
@@ -131,7 +131,7 @@ fn who_deleted_this_is_answered() {
     ] {
         assert!(!everything.contains(secret), "{secret} in {everything}");
     }
-    // Nobody reaches the trail as a bucket.
+    // The trail is not accessible as a bucket.
     assert!(!ok(dir, &["bucket", "ls"]).contains("audit"));
     fails(dir, &["ls", ".minikv.audit/"]);
     assert_eq!(server.stop().0, Some(0));
@@ -223,9 +223,9 @@ fn admin_calls_record_what_they_affected_and_no_secret() {
     assert!(ok(dir, &["audit", "verify"]).contains("none is missing"));
 }
 
-/// What was answered more than a second before survives, and so does what the store did not have yet.
+/// Records older than a second survive, and so do those that were not in the store yet.
 #[test]
-fn a_killed_server_keeps_its_records() {
+fn killed_server_keeps_its_records() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let server = start_by(Server::start_node, dir);
@@ -256,7 +256,7 @@ fn a_killed_server_keeps_its_records() {
 }
 
 #[test]
-fn without_a_trail_the_server_says_so() {
+fn server_reports_that_auditing_is_disabled() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let _server = Server::start_node(dir, &["--audit=false"]);
@@ -286,9 +286,9 @@ fn signed(server: &Server, method: &str, uri: &str, keys: (&str, &str)) -> Vec<(
         .collect()
 }
 
-/// Who hangs up while a change is made leaves a trace all the same.
+/// A client that disconnects during a write is still recorded.
 #[test]
-fn a_client_that_hangs_up_is_in_the_trail() {
+fn client_that_disconnects_is_in_the_trail() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let server = start(dir);
@@ -306,10 +306,10 @@ fn a_client_that_hangs_up_is_in_the_trail() {
         }
         let mut socket = std::net::TcpStream::connect(&server.s3).unwrap();
         socket.write_all(format!("{head}\r\n").as_bytes()).unwrap();
-        // At once, or up to some milliseconds into the request.
+        // Disconnect immediately, or up to a few milliseconds into the request.
         std::thread::sleep(Duration::from_micros(250 * n as u64));
     }
-    // The last ones may still be under way.
+    // The last requests may still be running.
     std::thread::sleep(Duration::from_secs(2));
     let left = ok(dir, &["ls", "-r", "photos/"]);
     let left = left.lines().count();
@@ -319,9 +319,9 @@ fn a_client_that_hangs_up_is_in_the_trail() {
     assert_eq!(records(dir, &of_them).len(), keys.len() - left);
 }
 
-/// One team runs a loop that went wild. It is told to slow down; the others notice nothing.
+/// One team has a runaway loop. It gets SlowDown, and the other teams are unaffected.
 #[test]
-fn a_key_that_sends_too_much_is_told_to_slow_down() {
+fn key_above_its_rate_limit_gets_slow_down() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let limit = "[limits]\nkey-requests-per-second = 2\n";

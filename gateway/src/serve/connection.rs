@@ -1,11 +1,15 @@
-//! HTTP/1.1 on one connection. One that turns out to speak HTTP/2 goes on in `http2`, if its port takes that.
+//! HTTP/1.1 on one connection. A connection that turns out to use HTTP/2 is handed to `http2`, if
+//! the port supports it.
 //!
 //! Always true:
-//! * every refusal has S3's error as its body and a request id, also that of a head that hyper cannot read;
-//! * every wait for a client has a timeout: idle, half a head, a slow body, an answer that is not read;
-//! * an answer that was given before the request's body was read whole has `connection: close`, and ends the connection;
-//! * once the server drains, a connection without a request ends at once;
-//! * a change that has begun is finished and recorded, also if its client hangs up.
+//! * every rejection has an S3 error body and a request ID, even if hyper cannot parse the request
+//!   head;
+//! * every wait for a client has a timeout: idle connection, partial head, slow body, unread
+//!   response;
+//! * a response sent before the request body was fully read has `connection: close` and ends the
+//!   connection;
+//! * once the server is draining, a connection without a request closes immediately;
+//! * a write that has started is completed and recorded, even if the client disconnects.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -39,21 +43,22 @@ use crate::s3::log_line::Secured;
 const MAX_HEAD_BYTES: usize = 64 << 10;
 /// The read buffer of a connection. hyper's default limit of 400 KiB would take 80 MiB for 200 uploads.
 const MAX_BUFFER_BYTES: usize = 128 << 10;
-/// Header lines of a request. S3 counts bytes: 2 KB of user metadata are at most 1049 different names. hyper makes room for all of them
-/// at each request, a tenth of what a HEAD costs. So it begins with its usual 100.
+/// Maximum header lines per request. S3 limits bytes: 2 KB of user metadata hold at most 1049
+/// distinct names. hyper allocates space for the maximum on every request, at a tenth of the cost
+/// of a HEAD, so a connection starts with hyper's default of 100.
 const MAX_HEADERS: usize = 1100;
 /// How often the timeouts of a connection are checked.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Answers requests; cloned for each connection.
+/// Handles requests. Cloned for each connection.
 pub trait Handler: Clone + Send + Sync + 'static {
     type Body: Body<Data = Bytes, Error: Into<BodyError>> + Send + Unpin + 'static;
 
-    /// Whether it answers requests of HTTP/2, too.
+    /// Whether the handler also serves HTTP/2 requests.
     const HTTP2: bool = false;
 
-    /// The handler for a connection that is encrypted so.
+    /// The handler for a connection with these TLS parameters.
     fn over(self, _: Secured) -> Self {
         self
     }
@@ -65,9 +70,9 @@ pub trait Handler: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Response<Self::Body>> + Send;
 }
 
-/// Work that goes on in a task of its own if its connection is gone before the end.
+/// A future that continues in its own task if the connection closes before it completes.
 pub(super) struct ToTheEnd<F: Future<Output: Send> + Send + 'static> {
-    /// `None`: it has ended.
+    /// `None` once the future has completed.
     work: Option<Pin<Box<F>>>,
     has_begun: bool,
 }
@@ -86,7 +91,7 @@ impl<F: Future<Output: Send> + Send + 'static> Future for ToTheEnd<F> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         self.has_begun = true;
-        // Taken out, so that work that panics is not begun again.
+        // Taken out so that a future that panics is not polled again.
         let Some(mut work) = self.work.take() else {
             return Poll::Pending;
         };
@@ -109,13 +114,13 @@ impl<F: Future<Output: Send> + Send + 'static> Drop for ToTheEnd<F> {
     }
 }
 
-/// What wakes a connection's task, beside the connection itself.
+/// Events other than connection I/O that wake a connection's task.
 enum Event {
     Stop,
     CheckTimeouts,
 }
 
-/// Sends an answer that ends the connection.
+/// Sends a final response and closes the connection.
 async fn send_last<S: AsyncRead + AsyncWrite + Unpin>(mut socket: Socket<S>, answer: &[u8]) {
     let sending = async {
         socket.write_all(answer).await?;
@@ -125,7 +130,7 @@ async fn send_last<S: AsyncRead + AsyncWrite + Unpin>(mut socket: Socket<S>, ans
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, sending).await;
 }
 
-/// Serves requests until the client, a timeout or the server's stop ends the connection.
+/// Serves requests until the client, a timeout or server shutdown ends the connection.
 pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     stream: S,
     peer: SocketAddr,
@@ -138,7 +143,8 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     let activity = Activity::new();
     let min_rate = limits.slowest_upload_bytes_per_second;
     let noted = activity.clone();
-    // Once for the connection: a clone of the handler counts a dozen references up, on memory that all cores share.
+    // Once per connection: cloning the handler increments a dozen reference counts in memory that
+    // all cores share.
     let handler = Arc::new(handler);
     let service = service_fn(move |request: Request<Incoming>| {
         let in_request = noted.begin_request();
@@ -154,7 +160,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
                 _ => ToTheEnd::new(async move { handler.answer(request, peer).await }).await,
             };
             // A client that waited for `100 Continue` may send the body next, or another request (RFC 9110, 10.1.1).
-            // Nothing tells one from the other, so the connection ends.
+            // The two cannot be distinguished, so the connection is closed.
             if activity.has_unread_body() || skips_continue {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);
@@ -190,7 +196,8 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
                         && !takes_many_headers
                         && !activity.owes_answer() =>
                 {
-                    // Perhaps there are more than 100: from here on, the connection takes them.
+                    // The request may have more than 100 headers. Raise the limit for the rest of
+                    // the connection.
                     takes_many_headers = true;
                     let begun = connection.into_parts();
                     let socket = begun.io.into_inner().into_inner();
@@ -217,7 +224,8 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
                                     http2::run(stream, unread, peer, handler, limits, stop, crowd);
                                 return Box::pin(http2).await;
                             }
-                            // The client may still be sending: what it sends is read and dropped for a while.
+                            // The client may still be sending, so read and discard its data for a
+                            // while.
                             activity.body_left_unread();
                             send_last(socket, &to_bad_head(&cause)).await;
                         }
@@ -242,7 +250,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
                 None => {}
                 Some(Timeout::Idle) => Pin::new(&mut connection).graceful_shutdown(),
                 Some(Timeout::Head) => {
-                    tracing::debug!(%peer, "cut: the head of its request did not come in time");
+                    tracing::debug!(%peer, "closing the connection: timed out waiting for the request head");
                     return;
                 }
             },

@@ -1,9 +1,11 @@
-//! Refusals that no handler writes: of a head that hyper cannot read, and of a connection without a place.
+//! Rejections that no handler writes: for a request head that hyper cannot parse, and for a
+//! connection above the limit.
 //!
-//! hyper answers a head that is malformed or too large with a bare status. `AnswersOnly` holds that back, and the connection's task
-//! sends S3's error instead.
+//! hyper responds to a malformed or oversized head with a bare status. `AnswersOnly` suppresses
+//! that response, and the connection's task sends an S3 error instead.
 //!
-//! Always true: bytes are held back only while no request has been handed over since the last answer was sent.
+//! Always true: bytes are suppressed only if no request has been dispatched since the last response
+//! was sent.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -20,7 +22,7 @@ use super::timeouts::Activity;
 use crate::s3::error::refusal;
 use crate::s3::reply_body::ReplyBody;
 
-/// S3's answer to a head that hyper could not read.
+/// The S3 error for a request head that hyper could not parse.
 pub fn to_bad_head(cause: &hyper::Error) -> Vec<u8> {
     let (code, message) = if cause.is_parse_too_large() {
         (
@@ -36,7 +38,7 @@ pub fn to_bad_head(cause: &hyper::Error) -> Vec<u8> {
     written(refusal(code, StatusCode::BAD_REQUEST, message))
 }
 
-/// The answer to a connection above the limit.
+/// The response for a connection above the limit.
 pub fn slow_down() -> Vec<u8> {
     let message = "Please reduce your request rate.";
     written(refusal(
@@ -46,7 +48,7 @@ pub fn slow_down() -> Vec<u8> {
     ))
 }
 
-/// An answer as HTTP/1.1, after which the connection is closed.
+/// Serializes a response as HTTP/1.1. The connection is closed after it.
 fn written(response: Response<ReplyBody>) -> Vec<u8> {
     let (parts, body) = response.into_parts();
     let mut out = format!("HTTP/1.1 {}\r\nconnection: close\r\n", parts.status).into_bytes();
@@ -63,7 +65,7 @@ fn written(response: Response<ReplyBody>) -> Vec<u8> {
     out
 }
 
-/// A socket that sends answers to requests, and nothing else.
+/// A socket that sends only responses to dispatched requests.
 pub struct AnswersOnly<S> {
     inner: S,
     activity: Arc<Activity>,
@@ -86,7 +88,7 @@ impl<S> AnswersOnly<S> {
         self.inner
     }
 
-    /// Whether hyper writes on its own account.
+    /// Whether hyper is writing a response of its own.
     fn holds_back(&mut self) -> bool {
         self.held_back |= !self.activity.owes_answer();
         self.held_back

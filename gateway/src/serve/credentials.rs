@@ -1,11 +1,11 @@
-//! `credentials.toml` in the data directory: the root credentials and the server's addresses, for people and for commands
-//! such as `minikv put`.
+//! `credentials.toml` in the data directory: the root credentials and the server's addresses, for
+//! users and for commands such as `minikv put`.
 //!
-//! The credentials themselves are kept in group 0. The file is a copy, written again at every start.
+//! Group 0 stores the credentials. The file is a copy that is rewritten at every start.
 //!
 //! Always true:
-//! * only the owner can read the file, from its first byte on;
-//! * the file appears whole or not at all (written beside, then renamed), except on a full disk.
+//! * only the owner can read the file, from the moment it is created;
+//! * the file is replaced atomically (temporary file, then rename), except on a full disk.
 
 use std::fs::{OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -37,7 +37,7 @@ pub struct CredentialsFile {
     pub region: Option<String>,
 }
 
-/// What is written. `Secret` never serializes its text.
+/// The serialized form. It is a separate type because `Secret` never serializes its text.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct Written<'a> {
@@ -86,7 +86,7 @@ pub fn write(data_dir: &Path, file: &CredentialsFile) -> io::Result<()> {
     let path = path(data_dir);
     match whole_file::write(&path, text.as_bytes(), 0o600) {
         Err(cause) if is_full(&cause) => {
-            // The server must start all the same, or nothing could be deleted.
+            // The server must still start, or nothing could be deleted.
             if let Err(cause) = overwrite(&path, text.as_bytes()) {
                 let path = path.display();
                 tracing::warn!(%cause, %path, "the disk is full; commands may need --endpoint and keys until the next start");
@@ -104,7 +104,8 @@ fn is_full(error: &io::Error) -> bool {
     )
 }
 
-/// Uses the block that the file has. A file that a crash tears is written again at the next start.
+/// Overwrites in place to reuse the file's block. A file torn by a crash is rewritten at the next
+/// start.
 fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).open(path)?;
     file.set_permissions(Permissions::from_mode(0o600))?;
@@ -119,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_file_is_its_owners_alone() {
+    fn credentials_file_is_readable_only_by_its_owner() {
         let dir = tempfile::tempdir().unwrap();
         let file = CredentialsFile {
             access_key: "AK".into(),

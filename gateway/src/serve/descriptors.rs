@@ -1,4 +1,5 @@
-//! Raises the limit of open files, so that thousands of connections leave file descriptors for the log.
+//! Raises the open file limit, so that thousands of connections still leave file descriptors for
+//! the log.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 

@@ -1,4 +1,4 @@
-//! Why a server does not start, or ends.
+//! Errors that prevent a server from starting or make it exit.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -27,14 +27,14 @@ pub enum ServeError {
         addr: SocketAddr,
         #[source]
         cause: std::io::Error,
-        /// The process that serves the data directory already.
+        /// The process that is already serving the data directory.
         holder: Option<u32>,
     },
-    #[error("{dir} is served by another minikv already{}; stop that one, or choose another --data-dir", pid(*holder))]
+    #[error("{dir} is in use by another minikv{}; stop it, or choose another --data-dir", pid(*holder))]
     InUse { dir: String, holder: Option<u32> },
-    /// Common in containers: a directory that root made, and a server without rights.
+    /// Common in containers: root created the directory, and the server runs unprivileged.
     #[error(
-        "minikv runs as user {user}, which may not write to {dir} ({cause}); give it the directory: chown -R {user} {dir}"
+        "minikv runs as user {user}, which cannot write to {dir} ({cause}); change the owner: chown -R {user} {dir}"
     )]
     NotWritable {
         dir: String,
@@ -45,13 +45,13 @@ pub enum ServeError {
     Tls(#[from] SourceError),
     #[error(transparent)]
     Start(StartError),
-    #[error("the store does not answer: {0}")]
+    #[error("the store is not responding: {0}")]
     Store(#[from] KvError),
-    /// The cluster does not want this node any more.
+    /// The cluster no longer accepts this node.
     #[error("{0}")]
     Refused(String),
-    /// An fsync failed. The process stops acknowledging writes and ends.
-    #[error("the disk failed, so the process ends; it recovers at its next start: {0}")]
+    /// An fsync failed. The process stops acknowledging writes and exits.
+    #[error("exiting because the disk failed; the server recovers at its next start: {0}")]
     LogFailed(LogError),
     #[error(transparent)]
     Keyring(#[from] KeyringError),
@@ -72,7 +72,7 @@ pub enum ServeError {
 }
 
 impl ServeError {
-    /// A failure to find out which node of which cluster this is.
+    /// A failure to determine this node's identity and cluster.
     pub fn of_member(error: MemberError, data_dir: &Path) -> ServeError {
         match error {
             MemberError::Store(error) => ServeError::of_start(error, data_dir),
@@ -115,10 +115,10 @@ fn pid(holder: Option<u32>) -> String {
 fn in_the_way(cause: &std::io::Error, setting: &str, holder: Option<u32>) -> String {
     match (cause.kind(), holder) {
         (ErrorKind::AddrInUse, Some(pid)) => {
-            format!("; process {pid} serves this data directory already: use that one, or stop it")
+            format!("; process {pid} is already serving this data directory: use it, or stop it")
         }
         (ErrorKind::AddrInUse, None) => {
-            format!("; stop what uses it, or choose another one: --{setting} 127.0.0.1:PORT")
+            format!("; stop the process that uses the address, or choose another one: --{setting} 127.0.0.1:PORT")
         }
         (ErrorKind::PermissionDenied, _) => "; ports below 1024 need privileges".to_owned(),
         _ => String::new(),
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_of_another_user_is_refused_with_the_command_that_helps() {
+    fn directory_of_another_user_is_rejected_with_a_chown_hint() {
         let cause = StartError::Io {
             what: "lock in /data".to_owned(),
             cause: ErrorKind::PermissionDenied.into(),

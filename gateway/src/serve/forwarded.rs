@@ -1,7 +1,8 @@
 //! The address and the protocol of a client behind reverse proxies.
 //!
-//! Always true: `X-Forwarded-For` counts only when a trusted proxy sends it, and is read from the right, where the nearest
-//! proxy wrote. What stands further left may come from the client itself.
+//! Always true: `X-Forwarded-For` is used only if a trusted proxy sends it. It is read from the
+//! right, where the nearest proxy appended its entry, because entries further left may come from
+//! the client.
 
 use std::net::IpAddr;
 
@@ -11,7 +12,7 @@ use crate::auth::caller::{ClientAddress, Transport};
 use crate::config::Network;
 use crate::s3::log_line::Secured;
 
-/// `peer`: who has opened the connection.
+/// `peer`: the address that opened the connection.
 pub fn client(peer: IpAddr, headers: &HeaderMap, proxies: &[Network]) -> IpAddr {
     let is_proxy = |address: IpAddr| proxies.iter().any(|network| network.contains(address));
     let peer = peer.to_canonical();
@@ -76,7 +77,7 @@ fn forwarded_tls(headers: &HeaderMap) -> Option<bool> {
     secure.reduce(|one, other| one && other)
 }
 
-/// Some proxies write the port, too.
+/// Some proxies include the port.
 fn address(hop: &str) -> Option<IpAddr> {
     let bare = hop.trim_start_matches('[').trim_end_matches(']');
     let with_port = || hop.parse::<std::net::SocketAddr>().ok();
@@ -127,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_trusted_proxy_says_where_a_request_comes_from() {
+    fn only_a_trusted_proxy_reports_the_client_address() {
         let proxies = ["10.0.0.0/8".parse().unwrap()];
         let seen = |peer: &str, lines: &[&str]| {
             let mut headers = HeaderMap::new();

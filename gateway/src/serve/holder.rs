@@ -1,9 +1,11 @@
-//! Finds the process that serves a data directory. The kernel's table of locks says it, and cannot be stale like a pid file.
+//! Finds the process that serves a data directory. Uses the kernel's lock table, which cannot be
+//! stale like a PID file.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// `None` when no process holds the lock, or when it cannot be known, as inside a container.
+/// `None` if no process holds the lock, or if it cannot be determined, for example inside a
+/// container.
 pub fn of(data_dir: &Path) -> Option<u32> {
     let lock = std::fs::metadata(data_dir.join("lock")).ok()?;
     let (major, minor) = (rustix::fs::major(lock.dev()), rustix::fs::minor(lock.dev()));
@@ -27,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lock_names_its_process() {
+    fn lock_identifies_its_process() {
         let table = "1: POSIX  ADVISORY  WRITE 11 fd:01:5678 0 EOF\n\
                      2: FLOCK  ADVISORY  WRITE 22 fd:01:9999 0 EOF\n\
                      3: FLOCK  ADVISORY  WRITE 33 fd:01:5678 0 EOF\n";

@@ -1,16 +1,17 @@
 //! HTTP/2 on one connection, for gRPC.
 //!
 //! ```text
-//!   the first bytes are HTTP/2's, or TLS agreed on `h2` ─> requests side by side ─> answers in pieces
+//!   the first bytes are HTTP/2's, or TLS agreed on `h2` ─> concurrent requests ─> responses in pieces
 //! ```
 //! Always true:
-//! * the limits of HTTP/1.1 hold: a body that comes too slowly, an answer that is not read, the head of a request that is too long;
-//! * a connection without a request stays open while its client answers pings, so that a channel need not be made anew. When places for
-//!   connections run short, it has the time that HTTP/1.1 gives it;
-//! * once the server drains, the client is told to send no more requests, and those that run are finished;
-//! * a change that has begun is finished and recorded, also if its client hangs up.
+//! * the HTTP/1.1 limits apply: slow request body, unread response, oversized request head;
+//! * an idle connection stays open while its client responds to pings, so that a channel does not
+//!   have to reconnect. When connection slots run low, the HTTP/1.1 idle timeout applies;
+//! * once the server is draining, the client is told to send no more requests, and running requests
+//!   are completed;
+//! * a write that has started is completed and recorded, even if the client disconnects.
 //!
-//! Elsewhere: what is answered (`http_port`), how many requests run at a time (`admission`).
+//! Elsewhere: request handling (`http_port`), the limit on concurrent requests (`admission`).
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -41,14 +42,14 @@ use super::socket::Socket;
 use super::timeouts::Activity;
 use crate::config::Limits;
 
-/// What a client sends first.
+/// The first bytes that a client sends.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Requests of a connection at a time. Clients keep further ones back.
+/// Maximum concurrent requests per connection. Clients queue any more.
 const MAX_STREAMS: u32 = 128;
 const MAX_HEAD_BYTES: u32 = 16 << 10;
-/// Of an answer, handed over at a time.
+/// Bytes of a response passed to hyper at a time.
 const PIECE: usize = 64 << 10;
-/// For the answer to a ping.
+/// How long to wait for a ping response.
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Whether these first bytes of a connection can only be HTTP/2.
@@ -56,7 +57,8 @@ pub fn is_begun_by(first: &[u8]) -> bool {
     !first.is_empty() && (first.starts_with(PREFACE) || PREFACE.starts_with(first))
 }
 
-/// Serves requests until the client, a timeout or the server's stop ends the connection. `unread`: bytes that were read already.
+/// Serves requests until the client, a timeout or server shutdown ends the connection. `unread`:
+/// bytes that were already read.
 pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     stream: S,
     unread: Bytes,
@@ -85,7 +87,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     let stalled = Duration::from_secs(limits.stalled_download_seconds);
     let head = Duration::from_secs(limits.header_timeout_seconds);
     let idle = Duration::from_secs(limits.idle_timeout_seconds);
-    // It has an activity of its own: on this connection bytes are no sign of a request.
+    // The socket has its own `Activity`, because on this connection bytes do not imply a request.
     let socket = Socket::new(stream, Activity::new(), stalled).after(unread);
     let mut http = http2::Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new())
@@ -99,7 +101,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     let mut check = tokio::time::interval(CHECK_INTERVAL.min(head).min(idle));
     check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut next_phase = Phase::Draining;
-    // Since when the client knows that it is to send nothing more.
+    // When the client was told to send no more requests.
     let mut told: Option<Instant> = None;
     loop {
         let is_stop = {
@@ -130,7 +132,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
             .oldest()
             .is_some_and(|since| since.elapsed() >= stalled)
         {
-            tracing::debug!(%peer, "cut: it does not read an answer");
+            tracing::debug!(%peer, "closing the connection: the client is not reading a response");
             return;
         }
         let is_over = told.is_some_and(|since| since.elapsed() >= head);
@@ -140,7 +142,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     }
 }
 
-/// Answers of a connection whose next piece waits for the client, since when.
+/// For each response that is waiting for the client to read, the time at which it started waiting.
 #[derive(Default)]
 struct Answers {
     next: AtomicU64,
@@ -153,10 +155,10 @@ impl Answers {
     }
 }
 
-/// The body of an answer. It is not asked for the next piece before the client has room for it.
+/// A response body. The next piece is not polled until the client can receive it.
 struct InPieces<B> {
     inner: B,
-    /// Of the last frame.
+    /// The remainder of the last frame.
     left: Bytes,
     number: u64,
     answers: Arc<Answers>,

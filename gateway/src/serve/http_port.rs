@@ -1,4 +1,5 @@
-//! Port 9001: hands requests to axum's routes, and those of HTTP/2 to the gRPC services, with the client's address.
+//! Port 9001: passes requests to axum's router, and HTTP/2 requests to the gRPC services, along
+//! with the client's address.
 
 use std::net::SocketAddr;
 
@@ -24,7 +25,7 @@ pub struct HttpPort {
     router: Router,
     services: grpc::Services,
     kv: KvPort,
-    /// What the connection is encrypted with.
+    /// The connection's TLS parameters.
     secured: Option<Secured>,
 }
 
@@ -48,10 +49,10 @@ impl HttpPort {
         answered.unwrap_or_else(|never| match never {})
     }
 
-    /// Answers a request of HTTP/2.
+    /// Handles an HTTP/2 request.
     async fn call(&self, request: Request<ClientBody>, peer: SocketAddr) -> Response<Body> {
         if !grpc::is_call(request.headers()) {
-            let why = "over HTTP/2 this port speaks gRPC alone: send other requests over HTTP/1.1";
+            let why = "this port serves only gRPC over HTTP/2; send other requests over HTTP/1.1";
             return refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, "InvalidRequest", why);
         }
         if !grpc::Services::has_keys(request.uri().path()) {
@@ -59,7 +60,7 @@ impl HttpPort {
         }
         let route = |mut request: Request<Body>| {
             request.extensions_mut().insert(Peer(peer));
-            // HTTP/2 has it in the URL.
+            // HTTP/2 carries the host in the URL.
             let host = request.uri().authority();
             let host = host.and_then(|host| HeaderValue::from_str(host.as_str()).ok());
             if let Some(host) = host {
@@ -71,7 +72,7 @@ impl HttpPort {
         grpc::sent(answer)
     }
 
-    /// Answers a request that the server makes for this client.
+    /// Handles a request that the server makes on behalf of this client.
     pub async fn ask(&self, request: Request<Bytes>, peer: SocketAddr) -> Response<Bytes> {
         let answer = self.route(request.map(Body::from), peer).await;
         let (mut parts, body) = answer.into_parts();

@@ -1,10 +1,12 @@
-//! The file of the key ring: made at the first start, read at every start, watched while the server runs.
+//! The key ring file: created at the first start, read at every start, and watched while the server
+//! runs.
 //!
 //! Always true:
-//! * only its owner can read it, from its first byte on; it appears whole or not at all, and is on the disk before one of
-//!   its keys encrypts anything;
-//! * a lock on the directory covers every change, so that two `minikv key` commands at once lose no key;
-//! * when the file becomes unreadable, a running server keeps the ring it has, and logs an error.
+//! * only the owner can read the file, from the moment it is created. It is replaced atomically,
+//!   and is durable before any of its keys is used to encrypt;
+//! * every change holds a lock on the directory, so concurrent `minikv key` commands cannot lose a
+//!   key;
+//! * if the file becomes unreadable, a running server keeps its current ring and logs an error.
 
 use std::fs::File;
 use std::io;
@@ -34,7 +36,7 @@ const HEAD: &str = "\
 
 #[derive(Debug, thiserror::Error)]
 pub enum KeyringError {
-    #[error("there is no key ring {0}; make one with: minikv key add NAME --keyring {0}")]
+    #[error("the key ring {0} does not exist; create it with: minikv key add NAME --keyring {0}")]
     Missing(PathBuf),
     #[error(
         "the key ring {0} is missing, and encrypted objects and the secrets of access keys cannot be read without it; restore it, or \
@@ -60,7 +62,7 @@ pub fn path(data_dir: &Path, named: Option<&Path>) -> PathBuf {
     self::named(named).map_or_else(|| data_dir.join("keyring.toml"), Path::to_owned)
 }
 
-/// An empty setting, as in the example file, names none.
+/// An empty setting, as in the example file, counts as unset.
 fn named(setting: Option<&Path>) -> Option<&Path> {
     setting.filter(|named| !named.as_os_str().is_empty())
 }
@@ -70,7 +72,7 @@ pub fn is_named(setting: Option<&Path>) -> bool {
     named(setting).is_some()
 }
 
-/// Refuses a named ring that is not there or cannot be read, before anything is started.
+/// Fails before anything is started if the configured ring is missing or unreadable.
 pub fn check(named: Option<&Path>) -> Result<(), KeyringError> {
     match self::named(named) {
         Some(path) if read(path)?.is_none() => Err(KeyringError::Missing(path.to_owned())),
@@ -110,11 +112,11 @@ pub fn open(data_dir: &Path, named: Option<&Path>) -> Result<KeyRing, KeyringErr
         None if credentials::path(data_dir).exists() => Err(KeyringError::Lost(path)),
         None => {
             let ring = change(&path, |ring| match ring {
-                // Another process has made it.
+                // Another process created it.
                 Some(ring) => Ok(ring),
                 None => KeyRing::new(FIRST_KEY, new_key()),
             })?;
-            tracing::info!(path = %path.display(), "made a key ring for server-side encryption; keep a copy of it in another place");
+            tracing::info!(path = %path.display(), "created a key ring for server-side encryption; keep a copy of it in a separate location");
             Ok(ring)
         }
     }
@@ -124,7 +126,7 @@ pub fn new_key() -> MasterKey {
     MasterKey::of_random(random_key())
 }
 
-/// Changes the file under the lock. The change is on the disk when this returns.
+/// Changes the file under the lock. The change is durable when this returns.
 pub fn change(
     path: &Path,
     how: impl FnOnce(Option<KeyRing>) -> Result<KeyRing, RingError>,
@@ -144,7 +146,7 @@ pub fn change(
         cause,
     })?;
     let keys = ring.text();
-    // Large enough at once: a buffer that grows leaves keys behind in memory.
+    // Allocate the full size up front: a buffer that grows leaves copies of the keys in memory.
     let mut text = zeroize::Zeroizing::new(String::with_capacity(HEAD.len() + 1 + keys.len()));
     for part in [HEAD, "\n", &keys] {
         text.push_str(part);
@@ -156,7 +158,7 @@ pub fn change(
 fn warn_if_open(path: &Path) {
     let mode = std::fs::metadata(path).map_or(0, |found| found.mode());
     if mode & 0o077 != 0 {
-        tracing::warn!(path = %path.display(), mode = format!("{:o}", mode & 0o777), "others can read the key ring: chmod 600");
+        tracing::warn!(path = %path.display(), mode = format!("{:o}", mode & 0o777), "other users can read the key ring; run chmod 600 on it");
     }
 }
 
@@ -166,7 +168,7 @@ fn version(path: &Path) -> Option<(u64, i64, i64)> {
     Some((found.ino(), found.mtime(), found.mtime_nsec()))
 }
 
-/// Takes changes of the file into the running server.
+/// Reloads the ring in the running server when the file changes.
 pub async fn watch(path: PathBuf, ops: OpContext) {
     let mut seen = version(&path);
     loop {
@@ -182,7 +184,7 @@ pub async fn watch(path: PathBuf, ops: OpContext) {
                 ops.replace_ring(ring);
             }
             Ok(None) => {
-                tracing::error!(path = %path.display(), "the key ring is gone; the server keeps using the one it has read");
+                tracing::error!(path = %path.display(), "the key ring file is missing; the server keeps using the ring it has loaded");
             }
             Err(error) => {
                 tracing::error!(%error, "the changed key ring cannot be used; the server keeps using the old one")
@@ -197,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_start_makes_a_ring_that_only_its_owner_reads() {
+    fn first_start_creates_a_ring_readable_only_by_its_owner() {
         let dir = tempfile::tempdir().unwrap();
         let ring = open(dir.path(), None).unwrap();
         let file = path(dir.path(), None);
@@ -207,9 +209,9 @@ mod tests {
         assert_eq!(ring.current_name(), FIRST_KEY);
     }
 
-    /// A mistyped path must not make a new ring beside the old one.
+    /// A mistyped path must not create a second ring.
     #[test]
-    fn a_ring_that_was_named_must_be_there() {
+    fn configured_ring_must_exist() {
         let dir = tempfile::tempdir().unwrap();
         let named = dir.path().join("keys.toml");
         let error = open(dir.path(), Some(&named)).unwrap_err();
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_keeps_what_was_there() {
+    fn rotation_keeps_existing_keys() {
         let dir = tempfile::tempdir().unwrap();
         let before = open(dir.path(), None).unwrap();
         let file = path(dir.path(), None);

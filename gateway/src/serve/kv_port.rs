@@ -1,6 +1,7 @@
-//! Requests of the key-value API: they take places, are measured, logged and recorded as S3's are, because they do the same.
+//! Key-value API requests. They do the same work as S3 requests, so they are admitted, measured,
+//! logged and audited in the same way.
 //!
-//! Elsewhere: answering them (`http/kv`, `grpc`).
+//! Elsewhere: handling them (`http/kv`, `grpc`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,18 +28,18 @@ use crate::s3::error::ErrorCode;
 use crate::s3::log_line::Secured;
 use crate::trace::Requests;
 
-/// What a request needs of the S3 port.
+/// The state shared with the S3 port.
 #[derive(Clone)]
 pub struct KvPort {
     pub admission: Admission,
     pub metrics: Arc<Metrics>,
     pub requests: Arc<Requests>,
-    /// Whose X-Forwarded-For is believed.
+    /// Proxies whose X-Forwarded-For is trusted.
     pub proxies: Arc<[Network]>,
     pub auditor: Arc<Auditor>,
 }
 
-/// Before the bucket in a path.
+/// The path prefix before the bucket name.
 const ROOT: &str = "/kv/v1";
 
 impl KvPort {
@@ -48,7 +49,7 @@ impl KvPort {
         rest.is_some_and(|rest| rest.starts_with('/')) || path == default_bucket::PATH
     }
 
-    /// Answers with what `route` answers.
+    /// Returns the response of `route`.
     pub async fn answer<F>(
         &self,
         mut request: Request<ClientBody>,
@@ -82,7 +83,7 @@ impl KvPort {
             self.metrics.slow_down();
             let status = StatusCode::SERVICE_UNAVAILABLE;
             measure.refused(status);
-            let why = "the server has too much to do, and nothing was done: ask again later, and wait longer each time";
+            let why = "the server is overloaded and did not process the request; retry later with increasing delays";
             let refusal = Refusal::new(status, "SlowDown", why).retry_after(1);
             return match is_grpc {
                 true => grpc::refused(refusal, false),
@@ -132,7 +133,7 @@ impl Handler for AliasPort {
     }
 }
 
-/// Tells it in the words of the S3 port.
+/// Translates `told` into the response extensions that the S3 port uses.
 fn tell(told: Told, uri: Uri, response: &mut Response<Body>) {
     let extensions = response.extensions_mut();
     extensions.insert(ApiName(told.api));
@@ -153,7 +154,7 @@ fn tell(told: Told, uri: Uri, response: &mut Response<Body>) {
     extensions.insert(who);
 }
 
-/// `/kv/v1/photos/a.jpg` is the object `/photos/a.jpg`. Calls of gRPC name none in their path.
+/// `/kv/v1/photos/a.jpg` is the object `/photos/a.jpg`. The path of a gRPC call names no object.
 fn as_in_s3(uri: &Uri) -> Uri {
     let path = uri.path().strip_prefix(ROOT);
     path.unwrap_or("/").parse().unwrap_or_default()

@@ -1,9 +1,9 @@
 //! Accepts connections, within limits.
 //!
 //! Always true:
-//! * at most `connections` are open. One more waits a moment for a place and is then answered SlowDown: in the kernel's
-//!   queue it would hang until its client gives up;
-//! * once the server drains, no connection is accepted.
+//! * at most `connections` are open. An extra connection waits briefly for a slot and then gets
+//!   SlowDown, because in the kernel's queue it would hang until the client gives up;
+//! * once the server is draining, no connection is accepted.
 //!
 //! Elsewhere: HTTP on a connection (`connection`), TLS (`tls`).
 
@@ -26,11 +26,12 @@ use super::shutdown::{Phase, Stop};
 use super::tls::{self, Tls};
 use crate::config::Limits;
 
-/// Connections above the limit that are answered at a time. Further ones are closed without an answer.
+/// Maximum connections above the limit that get a response at a time. Any more are closed without
+/// one.
 const MAX_REFUSED: usize = 256;
 /// A connection above the limit waits this long for another one to end.
 const PLACE_TIMEOUT: Duration = Duration::from_millis(100);
-/// For a refused connection to send its request and read the answer.
+/// How long a rejected connection has to send its request and read the response.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
@@ -61,13 +62,14 @@ pub async fn serve<H: Handler>(
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(cause) => {
-                // No file descriptor is left, or the client is gone already: the next accept may succeed.
+                // Out of file descriptors, or the client has already disconnected. The next accept
+                // may succeed.
                 tracing::warn!(%cause, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             }
         };
-        // Nagle and delayed acknowledgements together add 40 ms to small answers.
+        // Nagle's algorithm and delayed ACKs together add 40 ms to small responses.
         if stream.set_nodelay(true).is_err() {
             continue;
         }
@@ -102,7 +104,7 @@ pub async fn serve<H: Handler>(
     }
 }
 
-/// How many places for connections are left.
+/// Tracks how many connection slots are free.
 #[derive(Clone)]
 pub struct Crowd {
     places: Arc<Semaphore>,
@@ -110,16 +112,16 @@ pub struct Crowd {
 }
 
 impl Crowd {
-    /// Whether those who need no connection are to give it back.
+    /// Whether slots are so scarce that idle connections should be closed.
     pub fn is_dense(&self) -> bool {
         self.places.available_permits() < self.few
     }
 }
 
-/// How a connection gets its place.
+/// How a connection gets its slot.
 enum Entry {
     Place(OwnedSemaphorePermit),
-    /// There was none. The connection may wait for one, and is refused when none becomes free.
+    /// No slot was free. The connection may wait for one, and is rejected if none becomes free.
     Wait(Arc<Semaphore>, OwnedSemaphorePermit),
 }
 
@@ -155,21 +157,22 @@ async fn speak<H: Handler>(
             }
             connection::run(stream, peer, handler, limits, stop, crowd).await;
         }
-        Err(cause) => tracing::debug!(%peer, %cause, "no TLS connection"),
+        Err(cause) => tracing::debug!(%peer, %cause, "TLS handshake failed"),
     }
 }
 
-/// Answers SlowDown and closes the connection.
+/// Responds with SlowDown and closes the connection.
 async fn refuse(mut stream: TcpStream) {
     let answered = async {
-        // Clients ignore an answer that comes before their request.
+        // Clients ignore a response that arrives before they send their request.
         let mut request = [0; 4 << 10];
         if stream.read(&mut request).await? == 0 {
             return Ok(());
         }
         stream.write_all(&slow_down()).await?;
         stream.shutdown().await?;
-        // When a socket is closed with unread bytes, the kernel's reset makes the client lose the answer.
+        // Closing a socket with unread bytes sends a reset, which makes the client lose the
+        // response.
         while stream.read(&mut request).await? > 0 {}
         Ok::<_, io::Error>(())
     };
@@ -188,7 +191,7 @@ mod tests {
     use crate::serve::body::ClientBody;
     use crate::serve::shutdown::{Stopper, stopper};
 
-    /// Answers with the body's length; `/wait` takes half a second.
+    /// Responds with the body's length. `/wait` takes half a second.
     #[derive(Clone)]
     struct Echo;
 
@@ -243,7 +246,8 @@ mod tests {
         text
     }
 
-    /// A client that sends its head too slowly is cut; an idle one has longer, and is closed then.
+    /// A client that sends its head too slowly is disconnected. An idle client is disconnected
+    /// after a longer timeout.
     #[tokio::test]
     async fn slow_connection_is_closed() {
         let (addr, _stopper) = server(quick()).await;
@@ -259,9 +263,10 @@ mod tests {
         assert!(slow.1 < idle.1, "{slow:?} {idle:?}");
     }
 
-    /// A head that cannot be read is refused as S3 does it, also after other requests; nothing of hyper's answer is seen.
+    /// A malformed head is rejected as S3 does, even after other requests. hyper's own response
+    /// never reaches the client.
     #[tokio::test]
-    async fn malformed_head_is_answered_with_an_error_and_a_request_id() {
+    async fn malformed_head_gets_an_s3_error_and_a_request_id() {
         let (addr, _stopper) = server(Limits::default()).await;
         let good = "GET / HTTP/1.1\r\nhost: h\r\n\r\n";
         let many = "x: y\r\n".repeat(MANY_LINES);
@@ -299,7 +304,7 @@ mod tests {
 
     /// User metadata may be many small headers, in any request of a connection.
     #[tokio::test]
-    async fn hundreds_of_header_lines_are_taken() {
+    async fn hundreds_of_header_lines_are_accepted() {
         let (addr, _stopper) = server(Limits::default()).await;
         let lines: String = (0..500).map(|n| format!("x-amz-meta-{n}: v\r\n")).collect();
         let plain = "GET / HTTP/1.1\r\nhost: h\r\n";
@@ -307,7 +312,7 @@ mod tests {
             let mut stream = TcpStream::connect(addr).await.unwrap();
             let before_it = format!("{plain}\r\n").repeat(before);
             let all = format!("{before_it}{plain}{lines}\r\n{plain}connection: close\r\n\r\n");
-            // In pieces: the head is not there when its hundredth line is.
+            // Send in pieces, so that the head is incomplete when its hundredth line arrives.
             for piece in all.as_bytes().chunks(3000) {
                 stream.write_all(piece).await.unwrap();
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -321,9 +326,9 @@ mod tests {
         }
     }
 
-    /// A head without end is refused at 64 KiB.
+    /// An endless head is rejected at 64 KiB.
     #[tokio::test]
-    async fn endless_head_is_refused() {
+    async fn endless_head_is_rejected() {
         let (addr, _stopper) = server(Limits::default()).await;
         let mut stream = TcpStream::connect(addr).await.unwrap();
         let line = format!("x: {}\r\n", "y".repeat(8000));
@@ -341,10 +346,10 @@ mod tests {
         assert!(TcpStream::connect(addr).await.is_ok());
     }
 
-    /// A connection above the limit is served if another one ends in a moment. Otherwise it is answered SlowDown, long before
-    /// its client's own timeout.
+    /// A connection above the limit is served if another one closes soon. Otherwise it gets
+    /// SlowDown, long before the client's own timeout.
     #[tokio::test]
-    async fn connection_above_the_limit_is_answered_slow_down() {
+    async fn connection_above_the_limit_gets_slow_down() {
         let (addr, _stopper) = server(Limits {
             connections: 1,
             ..Limits::default()
@@ -362,7 +367,7 @@ mod tests {
         assert!(answer.contains("<Code>SlowDown</Code>") && answer.contains("retry-after: 1"));
         assert!(answer.contains("x-amz-request-id: "), "{answer}");
         drop(first);
-        // The place is free once the server has seen that the first one is gone.
+        // The slot is free once the server notices that the first connection has closed.
         loop {
             let mut third = TcpStream::connect(addr).await.unwrap();
             third
@@ -375,9 +380,10 @@ mod tests {
         }
     }
 
-    /// When the server stops, it answers the request in flight, closes the idle connection and accepts no new one.
+    /// During shutdown, the server completes the in-flight request, closes the idle connection and
+    /// accepts no new ones.
     #[tokio::test]
-    async fn request_in_flight_outlives_the_order_to_stop() {
+    async fn in_flight_request_completes_during_shutdown() {
         let (addr, stopper) = server(Limits::default()).await;
         let mut busy = TcpStream::connect(addr).await.unwrap();
         let mut idle = TcpStream::connect(addr).await.unwrap();
@@ -397,9 +403,9 @@ mod tests {
         assert!(TcpStream::connect(addr).await.is_err());
     }
 
-    /// A request that takes longer than the drain time is cut, so that the process ends.
+    /// A request that outlasts the drain time is aborted, so that the process can exit.
     #[tokio::test]
-    async fn endless_request_does_not_keep_the_process() {
+    async fn endless_request_does_not_block_shutdown() {
         let (addr, stopper) = server(Limits::default()).await;
         let mut stuck = TcpStream::connect(addr).await.unwrap();
         stuck
@@ -410,9 +416,9 @@ mod tests {
         assert!(!stopper.stop(Duration::from_millis(200)).await);
     }
 
-    /// The client of a refused upload can read why, although it goes on sending.
+    /// The client of a rejected upload can read the error even though it keeps sending.
     #[tokio::test]
-    async fn refused_upload_reads_its_answer() {
+    async fn client_of_a_rejected_upload_can_read_the_response() {
         let (addr, _stopper) = server(Limits::default()).await;
         let mut stream = TcpStream::connect(addr).await.unwrap();
         let head = b"PUT /refuse HTTP/1.1\r\nhost: h\r\ncontent-length: 33554432\r\n\r\n";
@@ -426,10 +432,10 @@ mod tests {
         assert!(answer.ends_with("refused"), "{answer}");
     }
 
-    /// A client that is refused while it waits for `100 Continue` may send its body or the next request. The connection ends, so
-    /// that one is not taken for the other.
+    /// A client that is rejected while waiting for `100 Continue` may send either its body or the
+    /// next request. The connection is closed so that one is not mistaken for the other.
     #[tokio::test]
-    async fn refusal_of_a_body_that_was_held_back_ends_the_connection() {
+    async fn rejection_before_100_continue_closes_the_connection() {
         let (addr, _stopper) = server(Limits::default()).await;
         for (path, ends) in [("/refuse", true), ("/", false)] {
             let mut stream = TcpStream::connect(addr).await.unwrap();

@@ -1,8 +1,9 @@
-//! Log lines go to standard error: for people on a terminal, as one JSON object per line otherwise.
+//! Writes log lines to standard error: human-readable on a terminal, otherwise one JSON object per
+//! line.
 //!
-//! Always true: `tracing` never gets a secret, an Authorization header or a presigned query. Requests are logged by
-//! operation, bucket and request id, not by URL. A line that cannot be written, on a full disk or a broken pipe, is lost and disturbs
-//! nobody.
+//! Always true: `tracing` never receives a secret, an Authorization header or a presigned query.
+//! Requests are logged by operation, bucket and request ID, not by URL. A line that cannot be
+//! written (full disk, broken pipe) is dropped with no other effect.
 
 use std::io::IsTerminal;
 
@@ -10,8 +11,8 @@ use tracing_subscriber::EnvFilter;
 
 use crate::config::{ConfigError, LogFormat, Origin};
 
-/// Libraries that log too much at `info` or `error`: openraft every step of an election, s3s every 404. A filter that names
-/// them turns them on.
+/// Libraries that log too much at `info` or `error`: openraft logs every step of an election, and
+/// s3s logs every 404. A filter that names them enables them.
 const QUIET: &str = "openraft=error,s3s=off,hyper=warn";
 
 pub fn start(filter: &str, format: LogFormat, origin: &Origin) -> Result<(), ConfigError> {
@@ -31,7 +32,8 @@ pub fn start(filter: &str, format: LogFormat, origin: &Origin) -> Result<(), Con
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
-        // It would be told on standard error, and the task that wrote the line would panic.
+        // The error would be printed to standard error, which would panic the task that wrote the
+        // line.
         .log_internal_errors(false);
     // When tests start a second server in one process, the first logger stays.
     let _ = if pretty {

@@ -1,4 +1,4 @@
-//! Counts an S3 request when its answer was sent whole or given up, and says what became of it.
+//! Records the metrics and outcome of an S3 request once its response is fully sent or abandoned.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,14 +21,14 @@ use crate::trace::{Handled, Requests};
 pub struct Measure {
     metrics: Arc<Metrics>,
     requests: Arc<Requests>,
-    /// What the request waits for.
+    /// The steps that the request waits on.
     recording: Arc<Recording>,
-    /// Always there, until this is dropped.
+    /// Always `Some` until this is dropped.
     handled: Option<Box<Handled>>,
     has_ended: bool,
     received: Arc<AtomicU64>,
     sent: u64,
-    /// If the audit trail or an access log is to have it.
+    /// Set if the request goes into the audit trail or an access log.
     audited: Option<Box<Ended>>,
 }
 
@@ -56,14 +56,14 @@ impl Measure {
         self.recording.clone()
     }
 
-    /// It was refused without being handled.
+    /// Records that the request was rejected without being handled.
     pub fn refused(mut self, status: StatusCode) {
         if let Some(handled) = &mut self.handled {
             handled.status = status.as_u16();
         }
     }
 
-    /// Called before the answer loses what it says of its caller.
+    /// Called before the caller information is removed from the response.
     pub fn learn<B>(&mut self, answer: &Response<B>) {
         let Some(handled) = &mut self.handled else {
             return;
@@ -79,7 +79,7 @@ impl Measure {
         }
     }
 
-    /// The same for a request whose path does not name bucket and key as in S3.
+    /// Like `learn`, for a request whose path does not name the bucket and key as S3 does.
     pub fn learn_elsewhere<B>(&mut self, answer: &Response<B>) {
         self.learn(answer);
         if let Some(handled) = &mut self.handled {
@@ -98,7 +98,8 @@ impl Measure {
         self
     }
 
-    /// The answer has begun, and goes on until its client leaves. That says nothing about how quick this server is.
+    /// Stops the timer for a response that streams until the client disconnects. Its duration says
+    /// nothing about the server's latency.
     pub fn ends_here(&mut self) {
         self.has_ended = true;
     }
@@ -117,7 +118,7 @@ impl Drop for Measure {
             true => handled.answered_after,
             false => self.recording.began().elapsed(),
         };
-        // A handler that was dropped before it answered leaves status 0, which counts as 5xx.
+        // A handler that was dropped before it responded leaves status 0, which counts as 5xx.
         let (api, status) = (handled.api, handled.status);
         let Traffic { received, sent } = traffic;
         tracing::debug!(api, status, ?took, received, sent, "s3 request");
@@ -131,7 +132,7 @@ impl Drop for Measure {
     }
 }
 
-/// The body of an answer. It counts the bytes that are sent.
+/// A response body that counts the bytes sent.
 pub struct Measured<B> {
     inner: B,
     measure: Measure,

@@ -1,12 +1,12 @@
 //! Starts, runs and stops a server. This file is the table of contents.
 //!
 //! Always true:
-//! * requests are answered only between the recovery of the store and its end;
-//! * what was started is stopped in the reverse order, also when the next step fails;
-//! * a failure to start names its cause and a way out.
+//! * requests are served only after the store has recovered and before it is closed;
+//! * components are stopped in reverse start order, even if a later step fails;
+//! * a startup error states its cause and a fix.
 //!
-//! Elsewhere: what may be started (`config::check`), connections (`listener`, `connection`), stopping (`shutdown`), settings
-//! that change while it runs (`reload`).
+//! Elsewhere: validating the configuration (`config::check`), connections (`listener`,
+//! `connection`), stopping (`shutdown`), settings that change at runtime (`reload`).
 
 pub mod admission;
 pub mod banner;
@@ -91,17 +91,19 @@ use users::Users;
 
 pub use error::ServeError;
 
-/// For the last checkpoints, after all requests were answered.
+/// For the final checkpoints, after all requests have completed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// For the last records of the audit trail. The data directory keeps the rest.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// For the last lines of access logs. The rest is lost.
 const LOGS_TIMEOUT: Duration = Duration::from_secs(5);
-/// For how far the targets of events have come. Without that, some events come again.
+/// For saving the delivery positions of event targets. If they are not saved, some events are
+/// delivered again.
 const POSITIONS_TIMEOUT: Duration = Duration::from_secs(1);
 /// For the last traces. The rest is lost.
 const TRACES_TIMEOUT: Duration = Duration::from_secs(1);
-/// For the days on which access keys were used, and the usage over time. What is lost is a day of a key, and an hour of the usage.
+/// For saving the last-used dates of access keys and the usage history. A timeout loses up to a day
+/// for a key, and an hour of usage history.
 const LAST_USED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until SIGTERM, Ctrl-C or a failure. `read_again` is for SIGHUP.
@@ -125,7 +127,7 @@ pub async fn run(loaded: Loaded, ready: Ready, read_again: ReadAgain) -> Result<
         telemetry: loaded.telemetry.clone(),
     };
     keyring::check(config.keyring.as_deref())?;
-    // Read before anything is started, so that a wrong path is reported at once.
+    // Read before anything is started, so that a wrong path is reported immediately.
     let files = match (&config.tls_cert, &config.tls_key) {
         (Some(cert), Some(key)) => Some(Watched::begin(Source::Files(Pair {
             cert: cert.clone(),
@@ -143,7 +145,8 @@ pub async fn run(loaded: Loaded, ready: Ready, read_again: ReadAgain) -> Result<
         None => None,
     };
 
-    // After the ports are bound: a server that cannot start takes no place in a cluster.
+    // Join only after the ports are bound, so that a server that cannot start does not become a
+    // cluster member.
     let member = {
         // Joining may take a minute, for example if the address is wrong.
         let tls = match &files {
@@ -157,7 +160,7 @@ pub async fn run(loaded: Loaded, ready: Ready, read_again: ReadAgain) -> Result<
         let member = pin!(membership::of(&loaded, &port));
         match select(&mut process.signal, member).await {
             Either::Left((signal, _)) => {
-                tracing::info!(signal, "stopped before this server was in a cluster");
+                tracing::info!(signal, "stopped before this server joined a cluster");
                 return Ok(());
             }
             Either::Right((member, _)) => member,
@@ -181,7 +184,7 @@ pub async fn run(loaded: Loaded, ready: Ready, read_again: ReadAgain) -> Result<
         Role::Node => {
             tracing::info!(data_dir = %config.data_dir.display(), descriptors, "the store is recovered");
         }
-        Role::Gateway => tracing::info!(descriptors, "this gateway is in its cluster"),
+        Role::Gateway => tracing::info!(descriptors, "this gateway has joined its cluster"),
     }
     let served = match certificate(config, files) {
         Ok(secure) => {
@@ -211,9 +214,9 @@ pub async fn run(loaded: Loaded, ready: Ready, read_again: ReadAgain) -> Result<
     served
 }
 
-/// What the server shares with whoever started it.
+/// The server's interface to the process that started it.
 struct Process {
-    /// The first one that ends the process.
+    /// The first signal that terminates the process.
     signal: BoxFuture<'static, &'static str>,
     hangups: Hangups,
     read_again: ReadAgain,
@@ -229,7 +232,7 @@ struct Secure {
     ca_cert: Option<PathBuf>,
 }
 
-/// Opens the local CA under the lock of the data directory, so that two servers do not make two.
+/// Opens the local CA under the data directory lock, so that two servers cannot each create one.
 fn certificate(config: &Config, files: Option<Watched>) -> Result<Secure, SourceError> {
     if config.tls != TlsMode::Auto {
         return Ok(Secure {
@@ -293,7 +296,7 @@ async fn serve(
     let listening = [bound(&s3, config.s3_addr), bound(&http, config.http_addr)];
     let [s3_endpoint, http_endpoint] = listening.map(|addr| endpoint(addr, tls.is_some()));
     let is_ring_shared = cluster.is_some() && !keyring::is_named(config.keyring.as_deref());
-    // A gateway has none.
+    // A gateway has no data directory.
     let data_dir = (config.role == Role::Node).then_some(&*config.data_dir);
     let ring = match (is_ring_shared, data_dir) {
         (true, Some(data_dir)) => ring::share(&node.kv(), data_dir).await?,
@@ -316,7 +319,7 @@ async fn serve(
     let requests = Arc::new(requests);
     let [s3_addr, http_addr] = listening;
     let s3_port = S3Port::new(
-        // It sends browsers to the port that was found, if any would do.
+        // Redirect browsers to the port that was actually bound, in case port 0 was configured.
         &Config {
             http_addr,
             ..config.clone()
@@ -469,9 +472,9 @@ async fn serve(
     probes.stop();
     logs.end_watches();
     if !s3_stopper.stop(config.limits.drain()).await {
-        tracing::warn!("cut the requests that took longer than the drain time");
+        tracing::warn!("aborted requests that exceeded the drain time");
     }
-    // Probes are answered to the end, so that they show "not ready" instead of failing.
+    // Probes are served until the end, so that they report "not ready" instead of failing.
     let left = config.limits.drain().saturating_sub(stopping.elapsed());
     http_stopper.stop(left.max(Duration::from_secs(1))).await;
     let trail = async {
@@ -487,7 +490,7 @@ async fn serve(
     logs.replications().stop();
     let both = futures::future::join(delivering, replicating);
     let positions = tokio::time::timeout(POSITIONS_TIMEOUT, both);
-    // Without a majority each of them would wait.
+    // Run concurrently, because without a majority each would wait for its full timeout.
     let _ = join5(
         requests.stop(TRACES_TIMEOUT),
         trail,
@@ -499,7 +502,7 @@ async fn serve(
     Ok(())
 }
 
-/// Resolves once the cluster refuses this node: its disk is an old copy, or it was removed.
+/// Resolves once the cluster rejects this node, because its disk is an old copy or it was removed.
 async fn refused(node: &Node) -> String {
     loop {
         if let Some(why) = node.refused() {
@@ -527,7 +530,7 @@ async fn listen(
         })
 }
 
-/// With the port that was really bound: tests ask for port 0.
+/// The address with the port that was actually bound. Tests request port 0.
 fn bound(listener: &TcpListener, configured: ListenAddr) -> ListenAddr {
     listener.local_addr().map_or(configured, ListenAddr)
 }
@@ -538,7 +541,7 @@ fn endpoint(bound: ListenAddr, tls: bool) -> String {
     format!("{scheme}://{}", bound.for_clients())
 }
 
-/// Commands in other working directories read the path.
+/// The path is read by commands that run in other working directories.
 fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
@@ -560,8 +563,8 @@ async fn start_node(
         .map_err(|error| ServeError::of_start(error, &loaded.config.data_dir))
 }
 
-/// Makes bucket `demo` at the first start, and writes the credentials file at every start. That file marks the first start
-/// as complete, so that a deleted bucket `demo` does not come back.
+/// Creates the bucket `demo` at the first start, and writes the credentials file at every start.
+/// That file marks the first start as complete, so that a deleted `demo` bucket is not recreated.
 async fn first_start(
     data_dir: &Path,
     is_founder: bool,
@@ -571,7 +574,7 @@ async fn first_start(
 ) -> Result<(), ServeError> {
     let path = credentials::path(data_dir);
     let cannot = |cause| ServeError::Io {
-        what: format!("cannot keep {}", path.display()),
+        what: format!("cannot write {}", path.display()),
         cause,
     };
     if is_founder && !path.try_exists().map_err(cannot)? {
@@ -589,7 +592,7 @@ fn announce(banner: &Banner<'_>, ready: Ready) {
     let mut stdout = std::io::stdout();
     let told = stdout.write_all(text.as_bytes());
     if let Err(error) = told.and_then(|()| stdout.flush()) {
-        tracing::warn!(%error, "standard output does not take what was to be said there");
+        tracing::warn!(%error, "cannot write the startup banner to standard output");
     }
     let ready_ms = banner.took.as_millis() as u64;
     tracing::info!(s3 = banner.s3, http = banner.http, ready_ms, "ready");

@@ -1,4 +1,4 @@
-//! Turns the settings into options of the node.
+//! Converts the settings into node options.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub fn node_options(loaded: &Loaded) -> NodeOptions {
         }),
         _ => None,
     };
-    // Whoever says nothing takes what the cluster has.
+    // If unset, use the cluster's replica count.
     let is_given = loaded.origin("replicas") != Origin::Default;
     options.replicas = is_given.then_some(config.replicas as usize);
     let store = &config.store;
@@ -38,7 +38,7 @@ pub fn node_options(loaded: &Loaded) -> NodeOptions {
         options.limits.segment_bytes = Some(store.segment_mib << 20);
     }
     if (1..=2).contains(&store.segment_mib) {
-        // A record takes at most half a segment, so frames of 1 MiB would be refused.
+        // A record can take at most half a segment, so 1 MiB frames would be rejected.
         options.limits.chunk_bytes = store.segment_mib << 17;
     }
     options.limits.overlay_bytes = (store.overlay_mib as usize) << 20;
@@ -62,6 +62,7 @@ pub fn node_options(loaded: &Loaded) -> NodeOptions {
     options
 }
 
-/// Makes a test build the one that comes after it, for tests of upgrades: it reads one more cluster version.
+/// For upgrade tests: makes a debug build act as the next release, which supports one more cluster
+/// version.
 #[cfg(debug_assertions)]
 const NEXT_VERSION: &str = "TEST_NEXT_CLUSTER_VERSION";

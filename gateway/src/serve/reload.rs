@@ -1,8 +1,10 @@
-//! SIGHUP: reads the settings again. Users, and the certificate's files, take effect at once; all else at the next start.
+//! Reloads the settings on SIGHUP. Users and certificate files take effect immediately, and
+//! everything else at the next start.
 //!
-//! Always true: settings that are refused change nothing, and the log says why.
+//! Always true: rejected settings change nothing, and the reason is logged.
 //!
-//! A terminal that is closed sends SIGHUP, too. Then the server stops, as every program does that was started there.
+//! Closing a terminal also sends SIGHUP. In that case the server stops, like any other program
+//! started from that terminal.
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -15,10 +17,10 @@ use super::users::Users;
 use crate::config::settings::settings;
 use crate::config::{Config, ConfigError, Loaded};
 
-/// Reads the settings from where the start has read them.
+/// Reads the settings from the same sources as at startup.
 pub type ReadAgain = Box<dyn Fn() -> Result<Loaded, ConfigError> + Send + Sync>;
 
-/// The signals, from the moment that they no longer end the process by themselves.
+/// The stream of SIGHUP signals. Once it exists, they no longer terminate the process.
 pub struct Hangups {
     signal: Signal,
     had_terminal: bool,
@@ -33,7 +35,7 @@ impl Hangups {
     }
 }
 
-/// A closed terminal is none any more.
+/// A closed terminal no longer counts as a terminal.
 fn has_terminal() -> bool {
     io::stdin().is_terminal() || io::stderr().is_terminal()
 }
@@ -41,10 +43,10 @@ fn has_terminal() -> bool {
 pub struct Reload {
     pub hangups: Hangups,
     pub read_again: ReadAgain,
-    /// The settings of the start.
+    /// The settings at startup.
     pub config: Config,
     pub users: Users,
-    /// Has the certificate's files read again.
+    /// Triggers a reload of the certificate files.
     pub certificate: Arc<Notify>,
 }
 
@@ -61,10 +63,10 @@ impl Reload {
             self.certificate.notify_one();
             match self.reload().await {
                 Ok(()) => {
-                    tracing::info!(users = self.config.users.len(), "read the settings again")
+                    tracing::info!(users = self.config.users.len(), "reloaded the settings")
                 }
                 Err(error) => {
-                    tracing::error!(%error, "the settings were refused; the server keeps the ones it has")
+                    tracing::error!(%error, "the new settings were rejected; the server keeps its current settings")
                 }
             }
         }
@@ -79,9 +81,10 @@ impl Reload {
         let changed = changed(&self.config, &config);
         if !changed.is_empty() {
             let changed = changed.join(", ");
-            tracing::warn!("changed, and used from the next start on: {changed}");
+            tracing::warn!("these settings changed and take effect at the next start: {changed}");
         }
-        // Weak secrets are refused by the addresses that the server listens on.
+        // Whether a weak secret is rejected depends on the addresses that the server is actually
+        // listening on.
         let config = Config {
             users: config.users,
             ..self.config.clone()
@@ -92,7 +95,7 @@ impl Reload {
     }
 }
 
-/// Keys of the settings that differ, but for the users.
+/// Keys of the settings that differ, excluding users.
 fn changed(before: &Config, after: &Config) -> Vec<&'static str> {
     let table = |config| toml::Table::try_from(config).unwrap_or_default();
     let (before_table, after_table) = (table(before), table(after));
@@ -102,7 +105,7 @@ fn changed(before: &Config, after: &Config) -> Vec<&'static str> {
     };
     let differs = |path: &str| match path {
         "users" => false,
-        // Its text is never written.
+        // The secret's text is never serialized.
         "root-secret-key" => before.root_secret_key != after.root_secret_key,
         path => value(&before_table, path) != value(&after_table, path),
     };
@@ -116,7 +119,7 @@ mod tests {
     use crate::config::Secret;
 
     #[test]
-    fn settings_that_wait_for_a_restart_are_named() {
+    fn settings_that_need_a_restart_are_listed() {
         let before = Config::default();
         let mut after = Config {
             demo: true,

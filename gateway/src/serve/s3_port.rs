@@ -1,13 +1,13 @@
-//! Port 9000: S3, and what probes and Prometheus ask a MinIO server for.
+//! Port 9000: S3, plus the MinIO paths that probes and Prometheus request.
 //!
 //! ```text
 //!   /minio/health/…  /_minikv/…                probes (no bucket can have such a name)
 //!   /minio/v2/metrics/…  /minio/metrics/v3/…   /metrics of the HTTP port
 //!   /_minikv/default-bucket                    the same path of the HTTP port
 //!   /minio/admin/…                             `mc admin`, from this machine only unless `minio-admin` is set
-//!   everything else                            S3, after a place in the admission; without one SlowDown
+//!   everything else                            S3, once it has an admission slot; otherwise SlowDown
 //! ```
-//! Always true: probes are answered even when S3 requests are refused.
+//! Always true: probes are served even when S3 requests are rejected.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -63,10 +63,10 @@ pub struct S3Port {
     /// Whether other machines may use MinIO's admin API.
     minio_admin: bool,
     minio_dialect: Option<Dialect>,
-    /// Whose X-Forwarded-For is believed.
+    /// Proxies whose X-Forwarded-For is trusted.
     proxies: Arc<[Network]>,
     auditor: Arc<Auditor>,
-    /// What the connection is encrypted with.
+    /// The connection's TLS parameters.
     secured: Option<Secured>,
 }
 
@@ -131,7 +131,7 @@ impl S3Port {
         }
     }
 
-    /// Adds what clients change, and what they are refused, to the trail.
+    /// Records client changes and denied requests in the audit trail.
     pub fn with_audit(self, audit: Option<Audit>) -> S3Port {
         let auditor = Arc::new(Auditor {
             audit,
@@ -141,12 +141,12 @@ impl S3Port {
         S3Port { auditor, ..self }
     }
 
-    /// Tells them what becomes of each request.
+    /// Reports the outcome of each request to `requests`.
     pub fn with_requests(self, requests: Arc<Requests>) -> S3Port {
         S3Port { requests, ..self }
     }
 
-    /// Shows the metrics of this HTTP port under MinIO's paths, and has it do what `mc admin` asks for.
+    /// Serves this HTTP port's metrics under MinIO's paths, and forwards `mc admin` requests to it.
     pub fn with_http(self, http: HttpPort) -> S3Port {
         S3Port {
             http: Some(http),
@@ -154,7 +154,7 @@ impl S3Port {
         }
     }
 
-    /// What the key-value API shares with it.
+    /// The state shared with the key-value API.
     pub fn for_kv(&self) -> KvPort {
         KvPort {
             admission: self.admission.clone(),
@@ -165,7 +165,7 @@ impl S3Port {
         }
     }
 
-    /// Whether the request names a bucket in its host. Then the path is the key of an object.
+    /// Whether the request's host names a bucket. If so, the path is an object key.
     fn is_in_a_bucket<B>(&self, request: &Request<B>) -> bool {
         let host = request.headers().get(HOST);
         let host = host.and_then(|host| host.to_str().ok());
@@ -191,7 +191,7 @@ impl S3Port {
         }
     }
 
-    /// The way of a client to the HTTP port, for MinIO's admin API.
+    /// A client's access to the HTTP port, for MinIO's admin API.
     fn admin_port(
         &self,
         headers: &HeaderMap,
@@ -215,12 +215,13 @@ impl S3Port {
         })
     }
 
-    /// The calls that S3 requests become. The HTTP port uses them too.
+    /// The operations that S3 requests are mapped to. The HTTP port also uses them.
     pub fn operations(&self) -> &OpContext {
         &self.ops
     }
 
-    /// Makes bucket `demo`, so that the first `aws s3 cp` has a target. If that fails, the server starts all the same.
+    /// Creates the bucket `demo`, so that the first `aws s3 cp` has a target. The server starts
+    /// even if this fails.
     pub async fn make_first_bucket(&self, root: &Credentials) {
         let create = CreateBucketCall {
             name: "demo".to_owned(),
@@ -229,7 +230,7 @@ impl S3Port {
         let root = Caller::alone(Principal::root(&root.access_key));
         match ops::create_bucket(&self.ops, &root, create).await {
             Ok(_) | Err(OpError::BucketOwned { .. }) => {}
-            Err(error) => tracing::warn!(%error, "bucket demo was not made"),
+            Err(error) => tracing::warn!(%error, "cannot create the bucket demo"),
         }
     }
 
@@ -261,7 +262,7 @@ fn is_probe(path: &str) -> bool {
     path.starts_with("/_minikv/") || path.starts_with("/minio/health/")
 }
 
-/// Where Prometheus finds the metrics of a MinIO server. The page is the same under each.
+/// The paths at which Prometheus scrapes a MinIO server. All return the same page.
 fn is_metrics(path: &str) -> bool {
     let below = |root: &str| {
         path.strip_prefix(root)
@@ -304,7 +305,7 @@ impl Handler for S3Port {
 }
 
 impl S3Port {
-    /// Answers an S3 request.
+    /// Handles an S3 request.
     async fn handle(
         &self,
         mut request: Request<ClientBody>,

@@ -1,12 +1,15 @@
-//! What the service manager (systemd, `Type=notify`) is told: ready, waiting, stopping, and that this process still works.
+//! Notifies the service manager (systemd, `Type=notify`) that the process is ready, waiting,
+//! stopping or still alive.
 //!
-//! Always true: without a service manager nothing happens, and one that cannot be told is no reason to stop.
+//! Always true: without a service manager this does nothing, and a failed notification does not
+//! stop the server.
 
 use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-/// From now on this process serves, or at least says what it waits for. Told again, only the status changes.
+/// Reports that the process is serving, or at least reporting what it is waiting for. Later calls
+/// only update the status.
 pub fn ready(status: &str) {
     tell(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
@@ -15,8 +18,8 @@ pub fn stopping() {
     tell(&[NotifyState::Stopping]);
 }
 
-/// Says again and again that this process works, if the unit has `WatchdogSec`. A process whose threads all hang says nothing, and is
-/// started again.
+/// Sends periodic watchdog notifications if the unit has `WatchdogSec`. A process whose threads all
+/// hang sends none and is restarted.
 pub fn keep_alive() {
     let Some(limit) = sd_notify::watchdog_enabled() else {
         return;
@@ -29,13 +32,13 @@ pub fn keep_alive() {
     });
 }
 
-/// Two may be late before the limit is over.
+/// Two notifications can be late before the limit expires.
 fn pause(limit: Duration) -> Duration {
     limit / 3
 }
 
 fn tell(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, "the service manager ($NOTIFY_SOCKET) cannot be told how this server is");
+        tracing::warn!(%error, "cannot notify the service manager ($NOTIFY_SOCKET)");
     }
 }

@@ -1,11 +1,12 @@
-//! Stopping: the server says that it is not ready, finishes what runs, and then closes the store.
+//! Shutdown: the server reports that it is not ready, completes running requests, and then closes
+//! the store.
 //!
 //! ```text
 //!   SIGTERM, Ctrl-C ─> draining: /readyz 503, no new connections, keep-alive ends
-//!                   ─> every request is answered, or the drain time is over and the rest is cut
+//!                   ─> all requests complete, or the drain time expires and the rest are aborted
 //!                   ─> store closed (checkpoint), port 9001 last
 //! ```
-//! A second signal ends the process at once. That is safe: the next start recovers from the log.
+//! A second signal exits immediately. This is safe because the next start recovers from the log.
 
 use std::io;
 use std::pin::pin;
@@ -20,18 +21,18 @@ pub enum Phase {
     Serving,
     /// Running requests finish; no new ones begin.
     Draining,
-    /// The drain time is over.
+    /// The drain time has expired.
     Cut,
 }
 
 /// Stops everything that holds a `Stop`.
 pub struct Stopper {
     phase: watch::Sender<Phase>,
-    /// Closed when the last `Stop` clone is gone.
+    /// Closed when the last `Stop` clone is dropped.
     gone: mpsc::Receiver<()>,
 }
 
-/// Held by everything that has to stop. All of it has stopped when all clones are dropped.
+/// Held by every task that has to stop. Shutdown is complete when all clones are dropped.
 #[derive(Clone)]
 pub struct Stop {
     phase: watch::Receiver<Phase>,
@@ -51,10 +52,11 @@ pub fn stopper() -> (Stopper, Stop) {
 }
 
 impl Stopper {
-    /// Drains for at most `limit`, then cuts. Returns whether everything finished in time.
+    /// Drains for at most `limit`, then aborts the rest. Returns whether everything finished in
+    /// time.
     pub async fn stop(mut self, limit: Duration) -> bool {
         self.phase.send_replace(Phase::Draining);
-        // Nothing is ever sent. `None` says that the last `Stop` is gone.
+        // Nothing is ever sent. `None` means that the last `Stop` was dropped.
         if tokio::time::timeout(limit, self.gone.recv()).await.is_ok() {
             return true;
         }
@@ -67,7 +69,7 @@ impl Stopper {
 impl Stop {
     /// Resolves in this phase or a later one.
     pub async fn reached(&mut self, phase: Phase) {
-        // An error means that the stopper was dropped: the process ends.
+        // An error means that the stopper was dropped, so the process is exiting.
         let _ = self.phase.wait_for(|now| *now >= phase).await;
     }
 }
@@ -78,7 +80,7 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// From now on SIGTERM and SIGINT do not end the process by themselves.
+    /// After this call, SIGTERM and SIGINT no longer terminate the process by default.
     pub fn catch() -> io::Result<Signals> {
         Ok(Signals {
             terminate: signal(SignalKind::terminate())?,
@@ -86,12 +88,12 @@ impl Signals {
         })
     }
 
-    /// Resolves with the name of the first signal. A second one ends the process at once.
+    /// Resolves with the name of the first signal. A second signal exits immediately.
     pub async fn first(mut self) -> &'static str {
         let first = self.next().await;
         tokio::spawn(async move {
             self.next().await;
-            tracing::warn!("second signal: ending at once; the next start recovers from the log");
+            tracing::warn!("second signal: exiting immediately; the next start recovers from the log");
             std::process::exit(1);
         });
         first
@@ -109,9 +111,9 @@ impl Signals {
 mod tests {
     use super::*;
 
-    /// What finishes in time is waited for; the rest is cut.
+    /// Shutdown waits for tasks that finish in time and aborts the rest.
     #[tokio::test]
-    async fn end_waits_for_the_last_request_but_not_for_ever() {
+    async fn shutdown_waits_for_the_last_request_but_not_forever() {
         let (stopping, mut stop) = stopper();
         let finished = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
         let mark = finished.clone();

@@ -1,8 +1,9 @@
-//! The socket of a connection. It notes when bytes arrive, gives up on clients that read nothing, and closes gently.
+//! The socket of a connection. It records when bytes arrive, times out clients that stop reading,
+//! and does a lingering close.
 //!
-//! Closing gently: when a socket is closed with unread bytes, the kernel sends a reset, and the client's kernel then throws
-//! our answer away. A refused upload would look like a broken connection. So after the answer the socket reads and drops
-//! what still arrives, for a few seconds.
+//! Lingering close: closing a socket with unread bytes sends a reset, and the client's kernel then
+//! discards our response. A rejected upload would look like a broken connection. So after the
+//! response, the socket reads and discards incoming data for a few seconds.
 
 use std::io;
 use std::pin::Pin;
@@ -16,12 +17,12 @@ use tokio::time::Sleep;
 
 use super::timeouts::Activity;
 
-/// A client that is refused in the middle of its body may go on sending for this long.
+/// How long a client that is rejected in the middle of its body may keep sending.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Socket<S> {
     inner: S,
-    /// Bytes that were read before.
+    /// Bytes that were already read from `inner`.
     unread: Bytes,
     activity: Arc<Activity>,
     write_timeout: Duration,
@@ -30,7 +31,7 @@ pub struct Socket<S> {
 }
 
 impl<S> Socket<S> {
-    /// `write_timeout` is for a client that reads nothing of its answer.
+    /// `write_timeout` applies to a client that stops reading its response.
     pub fn new(inner: S, activity: Arc<Activity>, write_timeout: Duration) -> Socket<S> {
         Socket {
             inner,
@@ -42,7 +43,7 @@ impl<S> Socket<S> {
         }
     }
 
-    /// The same, with these bytes before those that still come.
+    /// Prepends these bytes to the incoming data.
     pub fn after(self, unread: Bytes) -> Socket<S> {
         Socket { unread, ..self }
     }
@@ -51,7 +52,8 @@ impl<S> Socket<S> {
         self.inner
     }
 
-    /// Ends a write that waits too long for the client. TLS has a buffer of its own, so its flush waits too.
+    /// Fails a write that waits too long for the client. TLS has its own buffer, so a flush can
+    /// also wait.
     fn written<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -67,7 +69,7 @@ impl<S> Socket<S> {
         ready!(stalled.as_mut().poll(cx));
         Poll::Ready(Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            "the client reads nothing of its answer",
+            "the client is not reading its response",
         )))
     }
 }
@@ -138,7 +140,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
             let mut buf = ReadBuf::new(&mut dropped);
             match ready!(Pin::new(&mut *inner).poll_read(cx, &mut buf)) {
                 Ok(()) if !buf.filled().is_empty() => {}
-                // The client has finished, or is gone.
+                // The client has finished or disconnected.
                 _ => return Poll::Ready(Ok(())),
             }
         }
@@ -149,9 +151,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
 mod tests {
     use super::*;
 
-    /// TLS has a buffer of its own: what a client does not read waits in its flush and in its shutdown.
+    /// TLS has its own buffer, so flush and shutdown block on data that the client does not read.
     #[tokio::test]
-    async fn client_that_reads_nothing_is_given_up_in_flush_and_shutdown() {
+    async fn flush_and_shutdown_time_out_if_the_client_does_not_read() {
         use tokio::io::AsyncWriteExt;
         let (_client, ours) = tokio::io::duplex(16);
         let limit = Duration::from_millis(100);
@@ -164,7 +166,7 @@ mod tests {
                 false => socket.flush().await,
                 true => socket.shutdown().await,
             };
-            let error = waited.expect_err("nobody reads");
+            let error = waited.expect_err("the client does not read");
             assert_eq!(error.kind(), io::ErrorKind::TimedOut);
             assert!(began.elapsed() >= limit);
             socket.stalled = None;

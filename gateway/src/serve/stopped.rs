@@ -1,13 +1,13 @@
-//! Serves the data directory of a server that does not run, to this process, and changes nothing in it.
+//! Serves the data directory of a stopped server to this process, without modifying it.
 //!
 //! ```text
-//!   the directory ── a disk in memory over it ── a node without a network ── S3 on a port of this machine
-//!                                                 one of a cluster gives up the others; a single one gives up its damaged entries
+//!   the directory ── an in-memory copy-on-write disk ── a node without a network ── S3 on a port of this machine
+//!                                                 a cluster node drops its peers; a single node drops its damaged entries
 //! ```
 //! Always true:
-//! * all that a start, a recovery and a takeover write stays in memory. So the disk may be full or mounted read-only, and a node can
-//!   go back to its cluster afterwards;
-//! * nothing is sent anywhere: no event, no replica, no message to a node.
+//! * everything written by startup, recovery and takeover stays in memory. The disk may therefore
+//!   be full or mounted read-only, and a node can rejoin its cluster afterward;
+//! * nothing is sent anywhere: no events, no replication, no messages to other nodes.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -32,17 +32,17 @@ use crate::config::{Config, Loaded};
 use crate::http::health::Probes;
 use crate::object::encryption::ring::KeyRing;
 
-/// Compaction would move the whole store into memory, and a sweep has nothing to do for a reader.
+/// Compaction would move the whole store into memory, and a reader does not need sweeps.
 const NEVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 #[derive(Debug, thiserror::Error)]
 pub enum StoppedError {
-    #[error("{0} is no minikv data directory")]
+    #[error("{0} is not a minikv data directory")]
     NoStore(String),
     #[error("{dir} is served by a running minikv{}", holder.map_or_else(String::new, |pid| format!(" (process {pid})")))]
     Running { dir: String, holder: Option<u32> },
     #[error(
-        "this node has no copy of groups {0:?}, in which other nodes keep their share of every bucket"
+        "this node has no copy of groups {0:?}, which store part of every bucket on other nodes"
     )]
     Partial(Vec<u16>),
     #[error("this node cannot be read without the others: {0}")]
@@ -63,15 +63,15 @@ impl From<ServeError> for StoppedError {
 pub struct Stopped {
     pub address: SocketAddr,
     pub root: Credentials,
-    /// It is a node of a cluster, which may have gone on without it.
+    /// The node belongs to a cluster, which may have continued without it.
     pub has_peers: bool,
-    /// Groups that damage has cost requests.
+    /// Groups that lost requests because of damage.
     pub losses: Vec<Recovery>,
     _stopper: Stopper,
     _lock: Option<Box<dyn DirLock>>,
 }
 
-/// Of the settings, only the data directory and the key ring count.
+/// Only the data directory and key ring settings are used.
 pub async fn serve(loaded: &Loaded) -> Result<Stopped, StoppedError> {
     let dir = &loaded.config.data_dir;
     let stored = stored_node(&RealDisk, dir).map_err(ServeError::Start)?;
@@ -147,7 +147,7 @@ async fn give_up_others(node: &Node) -> Result<(), StoppedError> {
         node.give_up_nodes(&others, plan.incarnation).await
     };
     match given_up.await {
-        // Of two nodes, one has everything.
+        // In a two-node cluster, either node has all the data.
         Ok(_) | Err(RecoveryRefused::HasMajority) => Ok(()),
         Err(RecoveryRefused::NoCopy { groups }) => Err(StoppedError::Partial(groups)),
         Err(refused) => Err(StoppedError::NeedsOthers(refused)),
@@ -162,7 +162,7 @@ async fn listen(
     keyring::check(given.keyring.as_deref())?;
     let ring = match keyring::read(&keyring::path(&given.data_dir, given.keyring.as_deref()))? {
         Some(ring) => ring,
-        // Encrypted objects are then refused by name.
+        // Reading an encrypted object then returns an explicit error.
         None => KeyRing::new(keyring::FIRST_KEY, keyring::new_key())
             .map_err(|error| ServeError::SharedRing(error.into()))?,
     };

@@ -1,12 +1,14 @@
-//! Timeouts of a connection between requests: while it is idle, and in the head of a request.
+//! Timeouts of a connection between requests: while it is idle, and while a request head is
+//! arriving.
 //!
-//! hyper has one timeout for "no request yet" and "half a head". An idle keep-alive connection deserves a minute, a client
-//! that sends its head byte by byte does not. So the socket notes when bytes arrive, the handler notes when a request runs,
-//! and the connection's task checks both every few seconds.
+//! hyper has a single timeout for "no request yet" and "partial head". An idle keep-alive
+//! connection should get a minute, but a client that sends its head byte by byte should not. So the
+//! socket records when bytes arrive, the handler records when a request is running, and the
+//! connection's task checks both every few seconds.
 //!
 //! ```text
-//!   idle ──first byte──> head ──whole head──> request ──answer sent──> idle
-//!    75 s                 10 s                 body and answer have their own timeouts
+//!   idle ──first byte──> head ──whole head──> request ──response sent──> idle
+//!    75 s                 10 s                 body and response have their own timeouts
 //! ```
 
 use std::sync::Arc;
@@ -24,9 +26,9 @@ pub struct Activity {
     idle_since: AtomicU64,
     /// Milliseconds after `start`, plus one; 0: no byte of a head yet.
     head_since: AtomicU64,
-    /// A handler answered without reading the whole body.
+    /// A handler responded without reading the whole body.
     unread_body: AtomicBool,
-    /// A request was handed over, and its answer is not sent completely.
+    /// A request was dispatched, and its response has not been fully sent.
     owes_answer: AtomicBool,
 }
 
@@ -38,7 +40,7 @@ pub enum Timeout {
 }
 
 impl Activity {
-    /// Of a new connection, which is idle.
+    /// The activity of a new, idle connection.
     pub fn new() -> Arc<Activity> {
         Arc::new(Activity {
             start: Instant::now(),
@@ -84,7 +86,8 @@ impl Activity {
         self.requests.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Called when a request was answered before its body was read: the client is still sending.
+    /// Called when the response was sent before the request body was read, so the client is still
+    /// sending.
     pub fn body_left_unread(&self) {
         self.unread_body.store(true, Ordering::Relaxed);
     }
@@ -121,7 +124,7 @@ impl Activity {
     }
 }
 
-/// While it lives, a request runs on its connection.
+/// A guard that marks a request as running on its connection.
 #[derive(Debug)]
 pub struct InRequest(Arc<Activity>);
 
@@ -138,9 +141,10 @@ mod tests {
     const HEAD: Duration = Duration::from_secs(10);
     const IDLE: Duration = Duration::from_secs(75);
 
-    /// Idle connections get 75 seconds, half a head gets ten, a running request has neither timeout.
+    /// An idle connection gets 75 seconds and a partial head gets ten. Neither timeout applies to a
+    /// running request.
     #[test]
-    fn slow_head_is_cut_long_before_an_idle_connection() {
+    fn slow_head_times_out_long_before_an_idle_connection() {
         let activity = Activity::new();
         let expired = |seconds: u64| activity.expired_at(seconds * 1000, HEAD, IDLE);
         assert_eq!(expired(60), None);

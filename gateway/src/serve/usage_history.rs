@@ -1,12 +1,14 @@
-//! Takes the samples of the usage over time, and keeps them in `usage-history.json` in the data directory.
+//! Samples the usage history and stores it in `usage-history.json` in the data directory.
 //!
 //! Always true:
-//! * the file holds no names and no secrets, and the server starts without it, or with a damaged one: then the history begins anew;
-//! * a server at which nothing happens writes nothing.
+//! * the file contains no names or secrets. If it is missing or damaged, the server starts with an
+//!   empty history;
+//! * an idle server writes nothing.
 //!
-//! It is written every hour and when the server stops, so `kill -9` costs an hour of it. A gateway keeps it in memory alone.
+//! The file is written every hour and at shutdown, so `kill -9` loses up to an hour of history. A
+//! gateway keeps the history only in memory.
 //!
-//! Elsewhere: what is kept of it, and for how long (`tenancy::history`).
+//! Elsewhere: which samples are kept, and for how long (`tenancy::history`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,11 +34,11 @@ pub struct Keeper {
     history: Arc<Mutex<History>>,
     operations: OpContext,
     metrics: Arc<Metrics>,
-    /// Requests until the last look, and when that was.
+    /// The request count at the last sample, and the time of that sample.
     counted: Mutex<(u64, u64)>,
-    /// Whether the file lacks something.
+    /// Whether there are samples that have not been written to the file.
     is_new: AtomicBool,
-    /// `None`: of a gateway.
+    /// `None` on a gateway.
     path: Option<PathBuf>,
 }
 
@@ -46,13 +48,13 @@ fn read(path: &Path) -> History {
         Err(cause) if cause.kind() == std::io::ErrorKind::NotFound => return History::default(),
         Err(cause) => {
             let path = path.display();
-            tracing::warn!(%path, %cause, "the usage over time cannot be read, and begins anew");
+            tracing::warn!(%path, %cause, "cannot read the usage history; starting a new one");
             return History::default();
         }
     };
     serde_json::from_slice(&text).unwrap_or_else(|cause| {
         let path = path.display();
-        tracing::warn!(%path, %cause, "the usage over time is damaged, and begins anew");
+        tracing::warn!(%path, %cause, "the usage history is damaged; starting a new one");
         History::default()
     })
 }
@@ -123,11 +125,11 @@ impl Keeper {
         });
         if let Err(cause) = written.await {
             self.is_new.store(true, Ordering::Relaxed);
-            tracing::warn!(%cause, "the usage over time cannot be written; an hour later it is tried again");
+            tracing::warn!(%cause, "cannot write the usage history; retrying in an hour");
         }
     }
 
-    /// The last sample, so that a restart loses nothing.
+    /// Takes a final sample, so that a restart loses nothing.
     pub async fn stop(&self) {
         if let Err(error) = self.sample().await {
             tracing::debug!(%error, "cannot take the last usage sample");
@@ -142,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_damaged_file_is_no_reason_not_to_start() {
+    fn damaged_file_does_not_prevent_startup() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(FILE);
         assert_eq!(read(&path), History::default());

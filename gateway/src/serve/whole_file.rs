@@ -1,11 +1,12 @@
-//! Small files that appear whole or not at all: written beside, fsynced, then renamed.
+//! Writes small files atomically: temporary file, fsync, then rename.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Writes the file with these permissions, which it has from its first byte on. It is on the disk when this returns.
+/// Writes the file with these permissions, which apply from its creation. The file is durable when
+/// this returns.
 pub fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".new");

@@ -1,7 +1,8 @@
-//! Bytes on their way out: what every stage of reading gives.
+//! The bytes that each stage of a read produces.
 //!
-//! Always true: the first bytes are there before an answer begins, so that damage or a lost leader that shows at once is
-//! a 500 or 503 and not a 200 that breaks off. What breaks later ends the stream with an error, and the connection with it.
+//! Always true: the first bytes are read before the response starts, so damage or a lost leader
+//! that shows up immediately results in a 500 or 503, not a truncated 200. A later failure ends the
+//! stream with an error, which closes the connection.
 
 use std::fmt::Display;
 use std::task::{Context, Poll};
@@ -13,31 +14,31 @@ use minikv_core::kv::{ContentStream, KvError};
 use super::payload::{Payload, PayloadError, Source};
 use crate::object::checksum::Claims;
 
-/// Bytes of a version on their way out.
+/// The bytes of a version that is being read.
 pub enum Content {
-    /// All of them are here.
+    /// All bytes are in memory.
     Bytes(Bytes),
-    /// The first ones are here, the others follow.
+    /// The first bytes are in memory, and the rest are streamed.
     Stream {
-        /// The first ones.
+        /// The first bytes.
         first: Bytes,
-        /// The others.
+        /// The remaining bytes.
         rest: ContentStream,
-        /// Number of all bytes together.
+        /// The total number of bytes.
         len: u64,
     },
 }
 
-/// Turns the bytes of one stage of reading into those of the next, as they come.
+/// Incrementally decodes the bytes of one read stage into those of the next.
 pub(super) trait Decoder: Send + 'static {
     type Error: Display;
 
     fn push(&mut self, bytes: &[u8]);
 
-    /// The next decoded bytes; `None`: more must be pushed first, or these were all.
+    /// The next decoded bytes. `None` means that more input is needed or that decoding is complete.
     fn next(&mut self) -> Result<Option<Bytes>, Self::Error>;
 
-    /// Whether every byte that was asked for came out.
+    /// Whether all requested bytes have been produced.
     fn is_done(&self) -> bool;
 }
 
@@ -49,12 +50,12 @@ impl Content {
         }
     }
 
-    /// Whether there is no byte.
+    /// Whether the content has no bytes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The `len` bytes of a stream, at least one. Waits for the first.
+    /// Wraps a stream of `len` bytes, where `len` is at least one. Waits for the first bytes.
     pub(super) async fn begin(mut rest: ContentStream, len: u64) -> Result<Content, KvError> {
         let first = rest.next().await.unwrap_or_else(|| Err(short()))?;
         match first.len() as u64 == len {
@@ -63,8 +64,9 @@ impl Content {
         }
     }
 
-    /// The `len` bytes that a decoder makes of these. The first of them were decoded before this answers, so that damage
-    /// at the beginning, or a wrong key, is no 200. `key` is named in errors.
+    /// The `len` bytes that `decoder` produces from this content. The first are decoded before this
+    /// returns, so that damage at the start, or a wrong key, does not result in a 200. `key`
+    /// appears in errors.
     pub(super) async fn decoded<D: Decoder>(
         self,
         decoder: D,
@@ -88,7 +90,7 @@ impl Content {
         Content::begin(decoded.boxed(), len).await
     }
 
-    /// All of it, at once: only for what is small.
+    /// Collects all bytes in memory. Use only for small content.
     pub async fn collect(self) -> Result<Bytes, KvError> {
         match self {
             Content::Bytes(bytes) => Ok(bytes),
@@ -116,7 +118,7 @@ impl Content {
         }
     }
 
-    /// What is read becomes what is written: a copy.
+    /// Converts content that was read into a payload to write, for a copy.
     pub fn into_payload(self) -> Payload {
         match self {
             Content::Bytes(bytes) => Payload::from_bytes(bytes),
@@ -133,7 +135,7 @@ impl Content {
     }
 }
 
-/// The content is not as long as was said of it.
+/// The error for content that is shorter than its recorded length.
 pub(super) fn short() -> KvError {
     KvError::Damaged("the content is shorter than its record says".to_owned())
 }

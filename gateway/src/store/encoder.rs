@@ -1,6 +1,6 @@
-//! The encoder of a body, one pass over its bytes: hash -> compress -> encrypt.
+//! Encodes a body in one pass: hash -> compress -> encrypt.
 //!
-//! Always true: digests are those of the plain bytes.
+//! Always true: digests are computed over the plain bytes.
 //!
 //! Elsewhere: the MD5 (`md5`).
 
@@ -12,7 +12,7 @@ use crate::object::encryption::pieces::Sealer;
 
 pub(super) struct Encoder {
     pub hasher: Hasher,
-    /// On the heap, because most bodies have none.
+    /// Boxed, because most bodies are not compressed.
     pub packer: Option<Box<Packer>>,
     pub sealer: Option<Sealer>,
 }
@@ -32,7 +32,8 @@ impl Encoder {
         self.packer.is_none() && self.sealer.is_none()
     }
 
-    /// Takes the next bytes and returns encoded ones to write; nothing if it only hashes.
+    /// Takes the next bytes and returns the encoded bytes to write. Returns no bytes if it only
+    /// hashes.
     pub fn encode(&mut self, bytes: &Bytes) -> Bytes {
         self.hasher.update_but_md5(bytes);
         if self.is_plain() {

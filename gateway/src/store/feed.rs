@@ -1,14 +1,15 @@
-//! Following changes. Whoever has caught up shares one reader of the feed with all others.
+//! Follows the change feed. All followers that have caught up share one reader.
 //!
 //! ```text
-//!   feed of all groups ──> tail: one reader ──> each page to everybody who has caught up ──> bucket, prefix
-//!          └─────────────> a follower that is behind reads for itself
+//!   feed of all groups ──> tail: one reader ──> each page to all caught-up followers ──> bucket, prefix
+//!          └─────────────> a follower that is behind reads the feed itself
 //! ```
 //! A thousand followers would otherwise read the same rows a thousand times after each write.
 //!
 //! Always true:
-//! * a follower gets every change after its token, those of a key in their order;
-//! * it joins the tail only when it has seen all that the tail has passed on, and leaves it when it has missed a page;
+//! * a follower gets every change after its token, and the changes to each key in order;
+//! * it joins the tail only after it has seen everything the tail has broadcast, and leaves the
+//!   tail if it misses a page;
 //! * without followers nothing is read.
 
 use std::sync::{Arc, Weak};
@@ -21,30 +22,31 @@ use tokio::sync::broadcast;
 
 use super::Store;
 
-/// Changes that are read at a time.
+/// Changes read per page.
 const PAGE: usize = 1_000;
 /// Pages that a follower may be behind the tail.
 const MAX_BEHIND: usize = 32;
-/// How often the tail looks whether anybody follows it.
+/// How often the tail checks whether it still has followers.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Before a follower that could not join the tail reads again.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(5);
-/// Between two pages of the tail, for each follower: so all of them together take a small part of a core, however much is written.
+/// The tail's pause between pages, per follower. It limits all followers together to a small
+/// fraction of a core, whatever the write rate.
 const PAUSE_PER_FOLLOWER: Duration = Duration::from_micros(50);
 
-/// Reads what is new, once for all followers.
+/// Reads new changes once for all followers.
 pub(super) struct Tail {
     kv: Kv,
     state: Mutex<State>,
 }
 
 struct State {
-    /// All before it was passed on.
+    /// Everything before this token has been broadcast.
     at: FeedToken,
     pages: broadcast::Sender<Arc<ChangesPage>>,
     is_running: bool,
-    /// Nobody may follow any more.
+    /// No more followers are accepted.
     has_ended: bool,
 }
 
@@ -64,12 +66,12 @@ impl Tail {
         }
     }
 
-    /// `None`: the tail has passed on changes that this follower has not seen.
+    /// `None` if the tail has broadcast changes that this follower has not seen.
     fn join(self: &Arc<Tail>, seen: &FeedToken) -> Option<Pages> {
         let mut state = self.state.lock();
         if !state.is_running {
             (state.at, state.is_running) = (seen.clone(), true);
-            // Made before the first page is read, so that nothing new is missed.
+            // Subscribe before the first page is read, so that no new change is missed.
             let news = self.kv.changed();
             task::spawn(run(Arc::downgrade(self), news));
         }
@@ -80,13 +82,14 @@ impl Tail {
         self.state.lock().has_ended
     }
 
-    /// Followers that are still there read for themselves, and find out why.
+    /// Detaches the followers. Any that remain read the feed themselves and discover the cause.
     fn cut(state: &mut State) {
         state.pages = broadcast::Sender::new(MAX_BEHIND);
         state.is_running = false;
     }
 
-    /// Where to go on reading. `None`: nobody follows, and the next one begins anew.
+    /// Where to continue reading. `None` if there are no followers; the next follower restarts the
+    /// tail.
     fn next(&self) -> Option<FeedToken> {
         let mut state = self.state.lock();
         if state.pages.receiver_count() == 0 || state.has_ended {
@@ -96,7 +99,7 @@ impl Tail {
         Some(state.at.clone())
     }
 
-    /// Returns how long to leave the followers alone.
+    /// Broadcasts a page, and returns how long to pause before the next one.
     fn pass_on(&self, page: ChangesPage) -> Duration {
         let mut state = self.state.lock();
         if page.next == state.at {
@@ -132,25 +135,25 @@ async fn run(tail: Weak<Tail>, mut news: Changed) {
             clock::sleep(pause).await;
         }
         if !more {
-            // Without news it is time to look whether anybody follows.
+            // If nothing changes, wake up to check for followers.
             let _ = clock::timeout(CHECK_INTERVAL, news.wait()).await;
         }
     }
 }
 
-/// A change, and the token to go on after it.
+/// A change, and the token to resume after it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Followed {
     pub change: KeyChange,
     pub token: FeedToken,
 }
 
-/// Reads the changes after a token as they come.
+/// Reads the changes after a token as they occur.
 pub struct Follower {
     tail: Arc<Tail>,
     filter: ChangeFilter,
     after: FeedToken,
-    /// `None`: it is behind, and reads for itself.
+    /// `None` if the follower is behind and reads the feed itself.
     pages: Option<Pages>,
 }
 
@@ -164,7 +167,7 @@ impl Store {
         }
     }
 
-    /// Ends all followers, those to come among them: the server stops.
+    /// Ends all current and future followers. Called at shutdown.
     pub fn end_followers(&self) {
         let mut state = self.tail.state.lock();
         state.has_ended = true;
@@ -173,12 +176,12 @@ impl Store {
 }
 
 impl Follower {
-    /// Behind all that it has returned, and all that was not asked for.
+    /// The position after all changes that were returned or filtered out.
     pub fn token(&self) -> &FeedToken {
         &self.after
     }
 
-    /// What is there now. There may be more.
+    /// Reads the changes that are available now. There may be more.
     pub async fn read(&mut self) -> Result<Vec<Followed>, ChangesError> {
         let page = self.tail.kv.changes(&self.after, &self.filter, PAGE);
         let page = page.await?;
@@ -189,7 +192,7 @@ impl Follower {
         Ok(self.take(&page))
     }
 
-    /// Waits for changes. `None`: the server stops. Nothing is lost if this is given up.
+    /// Waits for changes. Returns `None` at shutdown. Cancellation safe.
     pub async fn next(&mut self) -> Result<Option<Vec<Followed>>, ChangesError> {
         while !self.tail.has_ended() {
             let (followed, pause) = match &mut self.pages {

@@ -1,11 +1,12 @@
-//! Reading a version: stages, each of which gives any range of its bytes.
+//! Reads a version through stages, each of which can return any range of its bytes.
 //!
 //! ```text
 //!   Stored             Opened                 Unpacked
 //!   as on the disk ->  decrypted (open)  ->   decompressed (unpack)
 //! ```
-//! A stage asks the one before for the ranges that it needs and knows nothing else of it. Plain objects are read from the
-//! first one; an object passes those that its record names.
+//! A stage requests the ranges it needs from the previous stage and knows nothing else about it.
+//! Plain objects are read directly from the first stage. Other objects pass through the stages that
+//! their record specifies.
 
 use std::future::Future;
 use std::ops::Range;
@@ -16,13 +17,13 @@ use minikv_core::kv::{KvError, Version};
 use super::Store;
 use super::content::{Content, short};
 
-/// Bytes of which any range can be read.
+/// A source of bytes from which any range can be read.
 pub trait Stage: Sync {
-    /// The bytes `range`.
+    /// Reads the bytes in `range`.
     fn read(&self, range: Range<u64>) -> impl Future<Output = Result<Content, KvError>> + Send;
 }
 
-/// The bytes of a version as they lie on the disk.
+/// The bytes of a version as they are stored on disk.
 pub struct Stored<'a> {
     store: &'a Store,
     version: &'a Version,
@@ -46,7 +47,7 @@ impl Store {
         }
     }
 
-    /// The bytes `range` of a version; it lies within `0..size`.
+    /// Reads `range` of a version. The range must be within `0..size`.
     pub async fn fetch(&self, version: &Version, range: Range<u64>) -> Result<Content, KvError> {
         let len = range.end - range.start;
         if len == 0 {
@@ -58,7 +59,7 @@ impl Store {
             let whole = bytes.len() as u64 == version.new.size;
             if !whole {
                 return Err(KvError::Damaged(
-                    "the content has another length than its record".to_owned(),
+                    "the content length does not match its record".to_owned(),
                 ));
             }
             return Ok(Content::Bytes(

@@ -1,22 +1,23 @@
-//! A request's body becomes content: a small one is collected, a large one is staged. Both are hashed in one pass.
+//! Turns a request body into content. A small body is collected in memory, and a large one is
+//! staged. Both are hashed in one pass.
 //!
 //! ```text
 //!                        .-> collect -> hash here            (at most the inline limit)
 //!   payload --- pieces --|
 //!                        '-> frames -> stage.write           \
-//!                                   '-> hash, one at a time   >  side by side
+//!                                   '-> hash, one at a time   >  concurrently
 //!                                       the next pieces      /
 //! ```
 //! A body that is compressed or encrypted goes through the encoder before it is written, so writing is one frame behind.
 //!
 //! Always true:
-//! * a body becomes content only if it has its declared length and every checksum is right; otherwise the stage is
-//!   abandoned and nothing is left;
-//! * memory holds at most two frames of a body (one being hashed and written, one being gathered), and a third one of
-//!   encoded bytes if the body is encrypted or compressed;
-//! * digests and declared lengths are those of the plain bytes;
-//! * at most as many threads hash as there are cores, and for large bodies not the socket's: MD5 takes
-//!   1.5 ms for a MiB, and every other connection of that thread would wait.
+//! * a body becomes content only if it has its declared length and every checksum matches.
+//!   Otherwise the stage is abandoned and nothing remains;
+//! * at most two frames of a body are in memory (one being hashed and written, one being gathered),
+//!   plus a third of encoded bytes if the body is encrypted or compressed;
+//! * digests and declared lengths refer to the plain bytes;
+//! * there is at most one hashing thread per core. Large bodies are not hashed on the socket's
+//!   thread, because MD5 takes 1.5 ms per MiB and would block that thread's other connections.
 
 use std::future::Future;
 use std::pin::pin;
@@ -67,7 +68,7 @@ impl From<PayloadError> for IntakeError {
 pub struct Hashing {
     /// Stored if the client named no algorithm.
     pub fallback: Algorithm,
-    /// Computed in any case.
+    /// Always computed.
     pub also: Option<Algorithm>,
 }
 
@@ -89,7 +90,8 @@ pub struct Coding {
 }
 
 impl Coding {
-    /// What a body will take. `None`: not known before it is compressed, or its length was not declared.
+    /// The stored size of a body. `None` if it depends on compression, or if no length was
+    /// declared.
     pub fn stored_len(&self, payload: &Payload) -> Option<u64> {
         let len = payload.len.filter(|_| self.codec.is_none())?;
         Some(match self.sealer {
@@ -102,7 +104,7 @@ impl Coding {
 /// A body that is stored but not committed.
 pub struct Taken {
     pub content: NewContent,
-    /// Of the plain bytes.
+    /// Digests of the plain bytes.
     pub digests: Digests,
     /// For the record of a compressed body.
     pub compression: Option<Compression>,
@@ -124,8 +126,8 @@ const SHORTEST: u64 = 256;
 const AT_ONCE: usize = 16 << 10;
 
 impl Store {
-    /// Stores a body, not visible yet. `open` opens a stage for the given length, if that is known; it is called only when a
-    /// stage is needed, and before the body has arrived.
+    /// Stores a body without making it visible. `open` opens a stage for the given length, if
+    /// known. It is called only if a stage is needed, and before the whole body has arrived.
     pub async fn take<O, F>(
         &self,
         mut payload: Payload,
@@ -195,7 +197,7 @@ impl Store {
         PutPlan::new(declared, 0)?;
         let claims = std::mem::take(&mut payload.claims);
         let hasher = Hasher::new(claims, hashing.fallback, hashing.also);
-        // One byte more, so that the end of a body of this length is seen.
+        // Read one extra byte, to detect the end of a body of exactly this length.
         let first = payload.begin(BEGINNING + 1).await?;
         let (ended, bytes) = (first.ended, join(first.pieces));
         let sample = bytes.clone();
@@ -325,7 +327,7 @@ async fn inline(
     let mut collected = BytesMut::new();
     while let Some(piece) = payload.next().await {
         let piece = piece?;
-        // A small body mostly arrives in one piece, which needs no copy.
+        // A small body usually arrives in one piece, which needs no copy.
         if bytes.is_empty() && collected.is_empty() {
             bytes = piece;
         } else {

@@ -1,7 +1,7 @@
-//! Answers the core's questions while it walks through buckets: which lifecycle rules does a bucket have, and is a version
-//! due to be deleted?
+//! Tells the core's bucket scan which lifecycle rules a bucket has, and whether a version is due
+//! for deletion.
 //!
-//! Always true: what cannot be read is not due.
+//! Always true: anything that cannot be read is not due.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,7 @@ struct BucketRules {
 }
 
 impl BucketRules {
-    /// Size as clients see it; only the record knows it.
+    /// The size that clients see, which only the record stores.
     fn size(&self, version: &StoredVersion<'_>) -> Option<u64> {
         if !self.sizes {
             return Some(version.size);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_cannot_be_read_let_nothing_go() {
+    fn unreadable_rules_delete_nothing() {
         let calendar = Calendar::new(Duration::from_secs(1));
         assert!(calendar.rules(&bucket(Bytes::new())).unwrap().is_none());
         let damaged = calendar.rules(&bucket(Bytes::from_static(&[0xff, 1, 2])));
@@ -160,9 +160,9 @@ mod tests {
         );
     }
 
-    /// Tags or a record that cannot be read are no reason to delete anything.
+    /// Unreadable tags or an unreadable record never cause a deletion.
     #[test]
-    fn a_version_that_cannot_be_read_stays() {
+    fn unreadable_version_is_not_deleted() {
         let rule = Rule {
             enabled: true,
             expiration: Some(Expiration::Days(1)),

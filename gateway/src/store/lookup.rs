@@ -1,11 +1,12 @@
-//! Finding what a request names. A call looks each thing up once; a test of `ops` counts.
+//! Looks up the bucket, version or upload that a request names. An operation looks up each one
+//! once, which a test in `ops` verifies.
 
 use minikv_core::kv::{Bucket, KvError, Part, Upload, UploadId, Version, VersionSelector};
 
 use super::Store;
 
 impl Store {
-    /// A bucket's facts; that there is none is answered only after a linearizable read.
+    /// A bucket's state. `None` is returned only after a linearizable read.
     pub async fn bucket(&self, name: &str) -> Result<Option<Bucket>, KvError> {
         #[cfg(test)]
         {
@@ -14,7 +15,7 @@ impl Store {
         self.kv().bucket(name).await
     }
 
-    /// The same, and the revision of users and keys in the same view.
+    /// Like `bucket`, and also returns the revision of users and keys from the same view.
     pub async fn bucket_and_identity(&self, name: &str) -> Result<(Option<Bucket>, u64), KvError> {
         #[cfg(test)]
         {
@@ -60,7 +61,7 @@ impl Store {
     }
 }
 
-/// How often things were looked up.
+/// Counts of lookups.
 #[cfg(test)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Lookups {
@@ -72,7 +73,7 @@ pub(crate) struct Lookups {
 
 #[cfg(test)]
 impl Store {
-    /// What was looked up since this was asked last.
+    /// The lookups since the last call.
     pub(crate) fn take_lookups(&self) -> Lookups {
         std::mem::take(&mut self.lookups.lock())
     }

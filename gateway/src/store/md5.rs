@@ -1,12 +1,13 @@
-//! Brings bodies together, so that their MD5s share the lanes of one core.
+//! Batches bodies so that their MD5s are computed in the SIMD lanes of one core.
 //!
 //! ```text
-//!   a frame arrives ── it is listed, and written to the disk ── its upload needs the MD5 ── it is hashed, with up to 15 others of the list
+//!   a frame arrives ── it is queued, and written to disk ── its upload needs the MD5 ── it is hashed, with up to 15 other queued frames
 //! ```
 //! Always true:
-//! * no upload waits for company. Who needs an MD5 has it computed then, alone if nothing else is listed;
-//! * while few uploads run, a frame is hashed at once, beside its write;
-//! * an upload that ends leaves nothing on the list, and takes no result away from another one.
+//! * no upload waits for a batch to fill. An MD5 is computed as soon as it is needed, alone if
+//!   nothing else is queued;
+//! * while few uploads are running, a frame is hashed immediately, in parallel with its write;
+//! * an upload that ends leaves nothing in the queue, and does not discard another upload's result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,11 +25,11 @@ use tokio::sync::{Semaphore, oneshot};
 use crate::object::checksum::{Lane, hash_together};
 
 const LANES: usize = 16;
-/// With fewer large uploads, lanes save less than hashing beside the write gains.
+/// With fewer large uploads, hashing in parallel with the write gains more than SIMD lanes do.
 const MANY_UPLOADS: usize = 4;
-/// A shorter body is hashed sooner than it is listed.
+/// A shorter body is faster to hash than to queue.
 const SHORTEST_LISTED: usize = 4 << 10;
-/// Small bodies that follow each other so closely have others right behind them.
+/// Small bodies that arrive this close together are likely to be followed by more.
 const CLOSE: Duration = Duration::from_micros(200);
 
 type Job = Lane<oneshot::Sender<Md5State>>;
@@ -41,7 +42,8 @@ struct List {
 }
 
 impl List {
-    /// This job and the oldest others. None if somebody else has taken it.
+    /// Removes this job and the oldest other jobs. Empty if another task has already taken this
+    /// job.
     fn take(&mut self, number: u64) -> Vec<Job> {
         let Some(own) = self.jobs.remove(&number) else {
             return Vec::new();
@@ -51,7 +53,7 @@ impl List {
     }
 }
 
-/// A job on a list, until it is dropped.
+/// A queued job. Dropping it removes the job from the queue.
 struct Listed {
     list: Arc<Mutex<List>>,
     number: u64,
@@ -81,7 +83,7 @@ impl Listed {
     }
 
     async fn hashed(mut self) -> Result<Md5State, KvError> {
-        let lost = |_| KvError::Unavailable("the thread that hashes went away".to_owned());
+        let lost = |_| KvError::Unavailable("the hashing thread exited".to_owned());
         (&mut self.hashed).await.map_err(lost)
     }
 }
@@ -98,7 +100,7 @@ fn hash(list: &Mutex<List>, number: u64) {
     hash_together(jobs, |owner, state| _ = owner.send(state));
 }
 
-/// What all uploads of a server share.
+/// The hashing state shared by all uploads of a server.
 pub(super) struct Hashers {
     /// One for each core. More threads would only cost memory.
     turns: Arc<Semaphore>,
@@ -132,7 +134,8 @@ impl Hashers {
         })
     }
 
-    /// Of a whole inline body, on this thread. Requests that are ready to run come first, and may join.
+    /// Hashes a whole inline body on this thread. Yields first, so that runnable requests can join
+    /// the batch.
     pub async fn small(&self, bytes: &Bytes) -> Result<Md5State, KvError> {
         let mut state = Md5State::new();
         if bytes.len() < SHORTEST_LISTED || !self.follows_closely() {
@@ -155,7 +158,7 @@ impl Hashers {
 /// The MD5 of one large body.
 pub(super) struct Md5Stream {
     hashers: Arc<Hashers>,
-    /// Of the frames before the listed one.
+    /// The state after the frames that precede the queued one.
     state: Md5State,
     listed: Option<Listed>,
 }
@@ -170,7 +173,7 @@ impl Md5Stream {
         }
     }
 
-    /// Waits until the frame before is hashed.
+    /// Waits until the previous frame is hashed.
     pub async fn add(&mut self, frame: Bytes) -> Result<(), KvError> {
         let state = self.so_far().await?;
         let listed = Listed::on(&self.hashers.frames, state, frame);
@@ -181,7 +184,7 @@ impl Md5Stream {
         Ok(())
     }
 
-    /// Of all frames that were added.
+    /// The state after all frames added so far.
     pub async fn so_far(&mut self) -> Result<Md5State, KvError> {
         if let Some(listed) = self.listed.take() {
             self.begin(&listed);
@@ -217,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_upload_ends_although_all_others_stall_or_break_off() {
+    async fn upload_completes_even_if_all_others_stall_or_abort() {
         let hashers = Arc::new(Hashers::new(2));
         let mut uploads: Vec<_> = (0..40).map(|_| Md5Stream::new(&hashers)).collect();
         for (number, upload) in uploads.iter_mut().enumerate() {
@@ -226,7 +229,7 @@ mod tests {
         uploads[39].add(body(1)).await.unwrap();
         let both = uploads[39].so_far().await.unwrap().finalize();
         assert_eq!(both, Md5::digest([body(39), body(1)].concat())[..]);
-        assert_eq!(hashers.frames.lock().jobs.len(), 9, "twice 15 went with it");
+        assert_eq!(hashers.frames.lock().jobs.len(), 9, "15 others were hashed with each of its two frames");
         uploads.truncate(30);
         assert_eq!(hashers.frames.lock().jobs.len(), 0);
         for (number, upload) in uploads.iter_mut().enumerate() {
@@ -236,7 +239,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn small_bodies_that_come_together_keep_their_own_etags() {
+    async fn batched_small_bodies_keep_their_own_etags() {
         let (hashers, bodies) = (Hashers::new(2), (0..40).map(body).collect::<Vec<_>>());
         let states = join_all(bodies.iter().map(|body| hashers.small(body))).await;
         for (body, state) in bodies.iter().zip(states) {

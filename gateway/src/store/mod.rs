@@ -1,7 +1,8 @@
-//! How the gateway reaches the core. Only this folder names `minikv_core::kv::Kv`.
+//! The gateway's interface to the core. Only this module uses `minikv_core::kv::Kv`.
 //!
-//! The core runs in the same process. What is more than a call of it has a file here: `intake` (a request's body becomes
-//! content), `fetch` (content becomes an answer's body), `scan` (pages become a listing), `lookup`.
+//! The core runs in the same process. Anything that is more than a single call has its own file:
+//! `intake` (request body to content), `fetch` (content to response body), `scan` (pages to
+//! listing), `lookup`.
 
 mod content;
 mod encoder;
@@ -45,7 +46,7 @@ pub use unpack::Unpacked;
 pub struct Store {
     kv: Kv,
     hashers: Arc<md5::Hashers>,
-    /// Shared by all that follow changes.
+    /// Shared by all followers of the change feed.
     tail: Arc<feed::Tail>,
     #[cfg(test)]
     lookups: Arc<parking_lot::Mutex<lookup::Lookups>>,
@@ -63,7 +64,8 @@ impl Store {
         }
     }
 
-    /// The same store, whose writes ask `recheck` before they are planned anew for a bucket that changed.
+    /// The same store, whose writes call `recheck` before they are replanned for a bucket that
+    /// changed.
     pub fn with_recheck(&self, recheck: Recheck) -> Store {
         Store {
             kv: self.kv.with_recheck(recheck),

@@ -43,7 +43,8 @@ impl<S: Stage> Stage for Unsealed<S> {
     }
 }
 
-/// Decrypts one piece at a time, some 20 us of work, so that other tasks of the thread are not held up.
+/// Decrypts one piece at a time (about 20 us of work), so that other tasks on the thread are not
+/// blocked.
 impl Decoder for Opener {
     type Error = Unopened;
 

@@ -1,7 +1,7 @@
 //! The body of a request: its bytes, its declared length, its checksums.
 //!
-//! [`Source`] hides where the bytes come from: a socket, a test, a simulated client. Always true: a payload gives exactly
-//! the declared number of bytes, or ends with an error.
+//! [`Source`] hides where the bytes come from: a socket, a test or a simulated client. Always true:
+//! a payload yields exactly the declared number of bytes, or ends with an error.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ pub struct Payload {
 }
 
 impl Payload {
-    /// `source` must give exactly `len` bytes or an error.
+    /// `source` must yield exactly `len` bytes or an error.
     pub fn new(source: impl Source + 'static, len: Option<u64>, claims: Claims) -> Payload {
         Payload {
             source: Box::new(source),
@@ -84,7 +84,7 @@ impl Payload {
         Payload::new(Pieces(pieces), Some(len), Claims::default())
     }
 
-    /// The same payload, and what gives it back as long as nobody has read of it.
+    /// The same payload, and a handle that can take it back as long as it has not been read.
     pub fn lend(self) -> (Payload, Loan) {
         let (len, claims) = (self.len, self.claims.clone());
         let loan = Loan(Arc::new(Mutex::new(Some(self))));
@@ -99,7 +99,7 @@ impl Payload {
         std::future::poll_fn(|cx| self.source.poll_next(cx)).await
     }
 
-    /// At least `wanted` bytes, or all of them.
+    /// Reads at least `wanted` bytes, or the whole body if it is shorter.
     pub(super) async fn begin(&mut self, wanted: usize) -> Result<Beginning, PayloadError> {
         let mut first = Beginning {
             pieces: Vec::new(),
@@ -124,7 +124,7 @@ impl Payload {
     }
 }
 
-/// The first bytes of a body, in pieces as they came.
+/// The first bytes of a body, in the pieces in which they arrived.
 pub(super) struct Beginning {
     pub pieces: Vec<Bytes>,
     pub len: usize,
@@ -144,12 +144,12 @@ pub(super) fn join(pieces: Vec<Bytes>) -> Bytes {
     }
 }
 
-/// A payload that was lent, until somebody reads it.
+/// A handle to a lent payload, valid until the payload is read.
 #[derive(Clone)]
 pub struct Loan(Arc<Mutex<Option<Payload>>>);
 
 impl Loan {
-    /// `None`: it was read.
+    /// `None` if the payload has been read.
     pub fn take(&self) -> Option<Payload> {
         self.0.lock().take()
     }

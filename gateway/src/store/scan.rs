@@ -1,7 +1,7 @@
-//! Pages become a listing.
+//! Assembles pages into a listing.
 //!
-//! The core limits the work of a page, so a page may be short, even empty, and not be the last one. Always true: a listing
-//! from here is full, or it is the end.
+//! The core limits the work per page, so a page may be short or even empty without being the last.
+//! Always true: a listing returned from here is either full or the last one.
 
 use minikv_core::kv::{
     Bucket, KvError, ListItem, ListPoint, ListRequest, Part, UploadId, UploadsItem, UploadsRequest,
@@ -35,7 +35,7 @@ pub struct Parts {
 }
 
 impl Store {
-    /// Up to `request.max` lines, 1 to 1000.
+    /// Up to `request.max` entries, 1 to 1000.
     pub async fn scan(
         &self,
         bucket: &Bucket,
@@ -73,7 +73,8 @@ impl Store {
         })
     }
 
-    /// All parts of an upload at one moment: starts again if the upload's counter changes between two pages.
+    /// A consistent view of all parts of an upload. Restarts if the upload's counter changes
+    /// between pages.
     pub async fn all_parts(
         &self,
         bucket: &Bucket,

@@ -1,4 +1,4 @@
-//! A large body becomes chunks under a stage: a frame is encoded while the next one is gathered.
+//! Writes a large body as chunks under a stage. One frame is encoded while the next is gathered.
 
 use std::sync::Arc;
 
@@ -91,7 +91,7 @@ impl Staging {
         if !rest.is_empty() {
             self.stage.write(rest).await?;
         }
-        // First, because the last frame may be hashed with others meanwhile.
+        // Flush first, because the last frame may be hashed with others in the meantime.
         self.stage.flush().await?;
         hasher.set_md5(steps::waits(Step::Encode, None, self.md5.so_far()).await?);
         Ok((hasher.finish(&payload.take_trailer())?, compression))
@@ -100,7 +100,8 @@ impl Staging {
     /// Adds a piece to the next frame.
     async fn take(&mut self, mut piece: Bytes) -> Result<(), IntakeError> {
         self.count(piece.len())?;
-        // A slow client may need long for a frame; without this the stage would time out.
+        // A slow client may take a long time to send a frame. Without this, the stage would time
+        // out.
         self.stage.touch();
         let frame = self.stage.frame_len();
         while !piece.is_empty() {
@@ -161,7 +162,7 @@ impl Staging {
     async fn done(&mut self) -> Result<Encoder, IntakeError> {
         let lost = || {
             IntakeError::Kv(KvError::Unavailable(
-                "the hashing encoder went away".to_owned(),
+                "the encoding task exited".to_owned(),
             ))
         };
         match (self.encoder.take(), self.job.take()) {

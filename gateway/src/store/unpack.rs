@@ -49,7 +49,7 @@ impl<S: Stage> Stage for Unpacked<S> {
             return Ok(Content::Bytes(Bytes::new()));
         }
         let tables = Tables::new(self.stretches.iter().copied(), &range);
-        let mut tables = tables.ok_or_else(|| self.damaged("its lengths contradict each other"))?;
+        let mut tables = tables.ok_or_else(|| self.damaged("its recorded lengths are inconsistent"))?;
         for (number, needed) in tables.needed() {
             let entries = self.read_packed(needed).await?.collect().await?;
             let learned = tables.learn(number, &entries);

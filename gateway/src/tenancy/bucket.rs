@@ -1,4 +1,4 @@
-//! How a call names its bucket, and whose it expects it to be.
+//! The bucket that a request names, and its expected owner.
 
 use minikv_core::ids::TenantId;
 
@@ -9,12 +9,12 @@ use crate::auth::principal::account_number;
 pub struct BucketRef {
     /// Unique over all tenants.
     pub name: String,
-    /// `x-amz-expected-bucket-owner`: refused when it is somebody else's.
+    /// `x-amz-expected-bucket-owner`: the request is rejected if the owner differs.
     pub expected_owner: Option<String>,
 }
 
 impl BucketRef {
-    /// Without an expectation.
+    /// A reference without an expected owner.
     pub fn named(name: impl Into<String>) -> BucketRef {
         BucketRef {
             name: name.into(),
@@ -22,7 +22,7 @@ impl BucketRef {
         }
     }
 
-    /// Whether a bucket of this owner, a canonical id, in this tenant is the expected one.
+    /// Whether this owner (a canonical ID) or this tenant matches the expected owner.
     pub fn expects(&self, owner: &str, tenant: TenantId) -> bool {
         let is = |expected: &String| *expected == owner || *expected == account_number(tenant);
         self.expected_owner.as_ref().is_none_or(is)
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_owner_is_expected_by_canonical_id_or_account_number() {
+    fn expected_owner_matches_canonical_id_or_account_number() {
         let expecting = |owner: &str| BucketRef {
             name: "b".into(),
             expected_owner: Some(owner.into()),

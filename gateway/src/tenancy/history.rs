@@ -1,15 +1,18 @@
-//! What tenants and buckets have stored over time, and how many requests this server has answered.
+//! The usage history: storage used by tenants and buckets over time, and the number of requests
+//! this server has handled.
 //!
 //! ```text
 //!   the last day        a sample every 10 minutes
 //!   the last 5 weeks    one for every 4 hours
 //! ```
 //! Always true:
-//! * a sample has what differs from the one before it, and none is taken of a server at which nothing happens;
-//! * a sample that is dropped leaves its part to the next one, so the first that is left is complete;
-//! * what is kept is bounded, however many buckets change: then it reaches back less far.
+//! * a sample holds only the differences from the previous one, and an idle server adds no samples;
+//! * a dropped sample is merged into the next one, so the oldest remaining sample is complete;
+//! * the size is bounded however many buckets change. With more changes, the history covers less
+//!   time.
 //!
-//! Elsewhere: the clock, and the file in which it survives a restart (`serve/usage_history`).
+//! Elsewhere: the clock, and the file that persists the history across restarts
+//! (`serve/usage_history`).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,10 +23,10 @@ use crate::store::{BucketId, TenantId, TenantUsage};
 /// Seconds between two samples.
 pub const STEP: u64 = 600;
 const DAY: u64 = 86_400;
-/// After a day, one sample of each such time is left.
+/// After a day, one sample is kept per interval of this length.
 const LONG_STEP: u64 = 4 * 3_600;
 const LONGEST: u64 = 35 * DAY;
-/// Numbers of buckets and tenants in all samples: about 10 MB.
+/// Maximum bucket and tenant entries across all samples: about 10 MB.
 const MOST: usize = 200_000;
 
 /// Bytes and objects, as quotas count them.
@@ -34,16 +37,16 @@ pub struct Stored(pub u64, pub u64);
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Sample {
     pub at: u64,
-    /// That this server has answered from `since` to `at`.
+    /// Requests that this server handled from `since` to `at`.
     pub requests: u64,
     pub since: u64,
-    /// By their ids, which are never used again.
+    /// Keyed by ID. IDs are never reused.
     pub tenants: BTreeMap<u64, Stored>,
     pub buckets: BTreeMap<u64, Stored>,
 }
 
 impl Sample {
-    /// What is stored now.
+    /// A sample of the current usage.
     pub fn of(at: u64, (requests, since): (u64, u64), tenants: &[TenantUsage]) -> Sample {
         let stored = |usage: &crate::store::Usage| {
             let counted = usage.counted();
@@ -75,7 +78,7 @@ impl Sample {
         self.requests += before.requests;
     }
 
-    /// Takes over what the sample before it had said.
+    /// Merges the previous sample into this one.
     fn absorb(&mut self, before: Sample) {
         self.take_requests(&before);
         for (id, stored) in before.tenants {
@@ -87,14 +90,14 @@ impl Sample {
     }
 }
 
-/// Whose history.
+/// The subject of a history.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Whose {
     Tenants(Vec<TenantId>),
     Bucket(BucketId),
 }
 
-/// What was there at a time.
+/// The usage at one point in time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Point {
     pub at: u64,
@@ -104,15 +107,15 @@ pub struct Point {
     pub since: u64,
 }
 
-/// See the head of this file.
+/// See the module documentation.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct History {
-    /// By time.
+    /// Sorted by time.
     samples: VecDeque<Sample>,
 }
 
 impl History {
-    /// `now`: everything that is stored. Returns whether there was something to keep.
+    /// `now`: the complete current usage. Returns whether a sample was added.
     pub fn add(&mut self, now: Sample) -> bool {
         self.add_within(MOST, now)
     }
@@ -175,7 +178,7 @@ impl History {
         self.samples = kept;
     }
 
-    /// One point for each sample. Before a bucket was made, it had nothing.
+    /// One point per sample. A bucket's usage is zero before its creation.
     pub fn points(&self, whose: &Whose) -> Vec<Point> {
         let mut tenants: BTreeMap<u64, Stored> = BTreeMap::new();
         let mut bucket = Stored::default();
@@ -229,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_that_nobody_uses_takes_nothing_and_is_shown_all_the_same() {
+    fn idle_bucket_takes_no_space_but_is_still_reported() {
         let mut history = History::default();
         assert!(history.add(sample(600, 1, &[(7, 100), (8, 5)])));
         assert!(!history.add(sample(1_200, 0, &[(7, 100), (8, 5)])));
@@ -243,9 +246,9 @@ mod tests {
         assert_eq!(bytes(&history, &others), [(600, 0), (1_800, 0)]);
     }
 
-    /// The history of a deleted bucket ends with it, and that of its tenant goes on.
+    /// A deleted bucket's history is dropped, and its tenant's history continues.
     #[test]
-    fn what_is_deleted_is_forgotten() {
+    fn deleted_bucket_is_dropped_from_the_history() {
         let mut history = History::default();
         history.add(sample(600, 0, &[(7, 100), (8, 5)]));
         history.add(sample(1_200, 0, &[(8, 5)]));
@@ -272,11 +275,11 @@ mod tests {
             points.len()
         );
         assert!(points[0].at + LONGEST + LONG_STEP > NOW);
-        // Each says what was there at its time.
+        // Each point has the usage at its time.
         for point in &points {
             assert_eq!(point.stored.0, (point.at - began) / STEP);
         }
-        // Without a break: each begins to count where the one before ends.
+        // No gaps: each point starts counting where the previous one ends.
         assert!(points.windows(2).all(|two| two[0].at == two[1].since));
         let requests: u64 = points.iter().map(|point| point.requests).sum();
         assert_eq!(requests, steps + 1);
@@ -285,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn it_has_an_end_however_many_buckets_change() {
+    fn size_is_bounded_however_many_buckets_change() {
         let mut history = History::default();
         for step in 1..=50 {
             let buckets: Vec<(u64, u64)> = (0..100).map(|id| (id, step)).collect();
@@ -298,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_ahead_spoils_nothing() {
+    fn clock_that_was_ahead_does_not_corrupt_the_history() {
         let mut history = History::default();
         history.add(sample(600, 0, &[(7, 1)]));
         history.add(sample(7_200, 0, &[(7, 2)]));
@@ -308,16 +311,16 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_within_a_second_loses_no_request() {
+    fn restart_within_a_second_loses_no_request() {
         let mut history = History::default();
         history.add(sample(600, 3, &[(7, 1)]));
         history.add(sample(600, 0, &[(7, 2)]));
         assert_eq!(history.samples, [sample(600, 3, &[(7, 2)])]);
     }
 
-    /// The file of earlier builds can be read (`docs/formats/data-dir.md`).
+    /// Files from earlier builds remain readable (`docs/formats/data-dir.md`).
     #[test]
-    fn the_file_stays_as_it_is() {
+    fn file_format_is_stable() {
         const GOLDEN: &str = r#"{"samples":[{"at":1798120800,"requests":12,"since":1798120200,"tenants":{"1":[1048576,3]},"buckets":{"7":[1048576,3]}}]}"#;
         let history: History = serde_json::from_str(GOLDEN).unwrap_or_default();
         let whose = Whose::Bucket(BucketId(7));

@@ -1,4 +1,5 @@
-//! Whose is it? Buckets, users and keys belong to tenants. And who did it (the audit trail), and how fast (rate limits).
+//! Tenancy: buckets, users and keys belong to tenants. Also contains the audit trail and rate
+//! limits.
 
 pub mod audit;
 pub mod bucket;

@@ -1,10 +1,11 @@
-//! How many requests an access key, and a tenant, may send in a second.
+//! Request rate limits per access key and per tenant.
 //!
 //! Always true:
-//! * a caller that was silent for a second may send a whole second's requests at once, and never more;
-//! * requests that nobody signed belong to no key and no tenant, and are not counted.
+//! * a caller that was idle for a second may send a burst of one second's requests, and never more;
+//! * unsigned requests belong to no key or tenant, and are not counted.
 //!
-//! Each server counts for itself: behind a load balancer, a limit of 100 on three servers is one of 300.
+//! Each server counts separately. Behind a load balancer, a limit of 100 on three servers is
+//! effectively 300.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -19,7 +20,7 @@ use crate::auth::principal::{Principal, Role};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// Requests of a second; 0: any number.
+/// Requests per second. 0 means unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RateLimits {
     pub of_key: u32,
@@ -31,7 +32,7 @@ pub struct Rates {
     tenants: Rate<TenantId>,
 }
 
-/// The caller sends too much. It may try again after this time.
+/// The caller has exceeded its rate limit. It may retry after this time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("Please reduce your request rate.")]
 pub struct TooFast(pub Duration);
@@ -44,7 +45,7 @@ impl Rates {
         }
     }
 
-    /// Counts a request of this caller, or refuses it.
+    /// Counts a request from this caller, or rejects it.
     pub fn take(&self, caller: &Principal) -> Result<(), TooFast> {
         if (self.keys.interval == 0 && self.tenants.interval == 0) || caller.role == Role::Nobody {
             return Ok(());
@@ -55,7 +56,7 @@ impl Rates {
     }
 }
 
-/// Keeps for each caller the time at which its requests so far would be over, if they came evenly.
+/// Tracks, for each caller, when its requests so far would end if they were evenly spaced.
 struct Rate<K> {
     /// Nanoseconds between two requests; 0: no limit.
     interval: u64,
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_gets_its_rate_and_no_more() {
+    fn key_gets_its_rate_and_no_more() {
         let rate = Rate::new(100);
         let count = |who: &str, now| {
             (0..1_000)
@@ -109,21 +110,21 @@ mod tests {
         assert_eq!(
             count("a", start + 60 * SECOND),
             100,
-            "silence saves up one second"
+            "idle time earns at most one second's burst"
         );
         let refused = rate.take(&"a".to_owned(), start + 60 * SECOND);
         assert_eq!(refused, Err(TooFast(Duration::from_millis(10))));
     }
 
     #[test]
-    fn without_limits_everybody_may_send_what_they_like() {
+    fn without_limits_no_request_is_rejected() {
         let rates = Rates::new(RateLimits::default());
         let caller = Principal::root("k");
         assert!((0..10_000).all(|_| rates.take(&caller).is_ok()));
     }
 
     #[test]
-    fn a_tenant_has_one_limit_for_all_its_keys() {
+    fn tenant_has_one_limit_for_all_its_keys() {
         let limits = RateLimits {
             of_key: 0,
             of_tenant: 5,

@@ -1,11 +1,11 @@
-//! What the gateway keeps of a tenant, and the names of its buckets.
+//! A tenant's settings, and the names of its buckets.
 //!
 //! ```text
 //!   tenant acme, own names      its callers say   backups      the directory says   acme/backups
-//!   everybody else              all callers say   photos       the directory says   photos
+//!   all other tenants            all callers say   photos       the directory says   photos
 //! ```
-//! Always true: no bucket of S3 has a `/` in its name. So a caller of another tenant, or nobody in particular, cannot name a bucket
-//! with an own name.
+//! Always true: an S3 bucket name never contains `/`. So neither an anonymous caller nor a caller
+//! from another tenant can name a bucket in a tenant's own namespace.
 
 use std::borrow::Cow;
 
@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::auth::principal::{Principal, Role};
 
-/// Whether a tenant belongs to the server itself, which keeps the audit trail in one. Nobody lists or names it.
+/// Whether a tenant belongs to the server itself, like the one that stores the audit trail. Such a
+/// tenant cannot be listed or named.
 pub fn is_system(name: &str) -> bool {
     name.starts_with('.')
 }
@@ -22,7 +23,7 @@ pub fn is_system(name: &str) -> bool {
 /// The settings of a tenant's record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct TenantSettings {
-    /// Its bucket names are its own: other tenants may have the same.
+    /// The tenant has its own bucket namespace, so other tenants may use the same names.
     #[serde(default, rename = "own-names")]
     pub own_names: bool,
 }
@@ -32,18 +33,19 @@ impl TenantSettings {
         match self == TenantSettings::default() {
             true => Bytes::new(),
             false => serde_json::to_vec(&self)
-                .expect("a word and a truth value are JSON")
+                .expect("a boolean field serializes to JSON")
                 .into(),
         }
     }
 
-    /// Tenants have had none for long.
+    /// Older tenants have no settings.
     pub fn decode(settings: &[u8]) -> TenantSettings {
         serde_json::from_slice(settings).unwrap_or_default()
     }
 }
 
-/// The name under which the directory knows the bucket that `who` calls `name`. `None`: it can have no bucket of this name.
+/// The directory's name for the bucket that `who` calls `name`. `None` if the caller cannot have a
+/// bucket with this name.
 pub fn directory_name<'a>(who: &Principal, name: &'a str) -> Option<Cow<'a, str>> {
     match &who.own_names {
         _ if name.contains('/') => is_root(who).then_some(Cow::Borrowed(name)),
@@ -52,12 +54,12 @@ pub fn directory_name<'a>(who: &Principal, name: &'a str) -> Option<Cow<'a, str>
     }
 }
 
-/// Root looks after all buckets, and calls them as the directory does.
+/// Root manages all buckets, and uses their directory names.
 fn is_root(who: &Principal) -> bool {
     who.role == Role::Root
 }
 
-/// How a tenant calls a bucket of its own that the directory knows under `name`.
+/// The tenant's own name for the bucket whose directory name is `name`.
 pub fn own_name(name: &str) -> &str {
     name.split_once('/').map_or(name, |(_tenant, own)| own)
 }
@@ -73,9 +75,9 @@ mod tests {
         Principal::user("AK", TenantId(tenant), "id").with_own_names(own_names)
     }
 
-    /// Two tenants may both have `backups`, and nobody else can name either of them.
+    /// Two tenants can each have `backups`, and no other tenant can name either bucket.
     #[test]
-    fn own_names_mean_the_buckets_of_their_tenant_only() {
+    fn own_names_resolve_only_within_their_tenant() {
         let (acme, zoo, other) = (user(7, Some("acme")), user(8, Some("zoo")), user(9, None));
         let nobody = &**Principal::nobody();
         assert_eq!(directory_name(&acme, "backups").unwrap(), "acme/backups");

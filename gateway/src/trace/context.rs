@@ -1,6 +1,6 @@
-//! Which trace a request belongs to: W3C Trace Context, and the choice of what is traced.
+//! W3C Trace Context and sampling: which trace a request belongs to, and whether it is traced.
 //!
-//! Always true: a header that breaks the format's rules counts as none, and the request begins a trace of its own.
+//! Always true: a malformed header is ignored, and the request starts its own trace.
 
 use http::HeaderMap;
 use minikv_core::env::random;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::config::telemetry::Sampler;
 
-/// Longer ones are left out, as the format allows.
+/// A longer `tracestate` is dropped, as the format allows.
 const MAX_STATE: usize = 512;
 
 /// The span of a request that is traced.
@@ -16,9 +16,9 @@ const MAX_STATE: usize = 512;
 pub struct Span {
     pub trace: u128,
     pub id: u64,
-    /// The caller's.
+    /// The caller's span.
     pub parent: Option<u64>,
-    /// `tracestate`, passed on as it came.
+    /// `tracestate`, propagated unchanged.
     pub state: String,
 }
 
@@ -29,7 +29,8 @@ struct Parent {
     is_sampled: bool,
 }
 
-/// Numbers of spans. They are random enough not to meet those of another process, and cost no question to the system.
+/// Generates span IDs. They are random enough not to collide with those of another process, and
+/// need no system call.
 pub struct Numbers {
     next: AtomicU64,
 }
@@ -51,7 +52,7 @@ impl Numbers {
     }
 }
 
-/// The finaliser of splitmix64.
+/// The finalizer of splitmix64.
 pub fn mixed(number: u64) -> u64 {
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -79,7 +80,8 @@ pub fn span(headers: &HeaderMap, sampler: Sampler, numbers: &Numbers) -> Option<
     })
 }
 
-/// Servers with the same ratio choose the same traces: the last 56 bits of a trace's number decide.
+/// Servers with the same ratio sample the same traces, because the last 56 bits of the trace ID
+/// decide.
 fn is_among(trace: u128, ratio: f64) -> bool {
     let number = trace as u64 & ((1 << 56) - 1);
     (number as f64) < ratio * (1u64 << 56) as f64
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_joins_the_trace_of_its_caller() {
+    fn request_joins_the_trace_of_its_caller() {
         let numbers = Numbers::new();
         let sent = headers(&format!("00-{TRACE}-00f067aa0ba902b7-01"));
         let joined = span(&sent, ALL, &numbers).unwrap();
@@ -161,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_traceparent_is_ignored() {
+    fn invalid_traceparent_is_ignored() {
         let own = "00f067aa0ba902b7";
         for bad in [
             String::new(),
@@ -184,11 +186,11 @@ mod tests {
             assert_eq!((begun.parent, &*begun.state), (None, ""), "{bad}");
         }
         let later = headers(&format!("01-{TRACE}-{own}-01-more"));
-        assert!(parent(&later).is_some(), "a version of the future");
+        assert!(parent(&later).is_some(), "a future version");
     }
 
     #[test]
-    fn a_quarter_is_a_quarter() {
+    fn sampling_follows_the_configured_ratio() {
         let numbers = Numbers::new();
         let traced = |ratio| {
             let sampler = Sampler {

@@ -1,9 +1,11 @@
 //! Sends traces to a collector: OTLP over HTTP, as protobuf.
 //!
 //! Always true:
-//! * a request only puts itself into a queue of limited length. Everything else happens on a task of its own;
-//! * a collector that is away, slow or refuses costs traces, which are counted, and nothing else;
-//! * a message is sent again only after failures that OTLP calls temporary, and at most `MAX_TRIES` times.
+//! * a request only adds itself to a bounded queue. Everything else happens in a separate task;
+//! * if the collector is unreachable, slow or rejects messages, traces are dropped and counted,
+//!   with no other effect;
+//! * a message is retried only after failures that OTLP defines as temporary, with at most
+//!   `MAX_TRIES` attempts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,13 +27,13 @@ use crate::config::Telemetry;
 use crate::outbound::address::TargetUrl;
 use crate::outbound::client::{Client, SendError};
 
-/// Requests of one message.
+/// Maximum requests per message.
 const MAX_TOGETHER: usize = 512;
 const MAX_TRIES: u32 = 5;
-/// Before the second try. It doubles each time.
+/// The delay before the second attempt. It doubles each time.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Requests whose traces were sent, or not, since the start.
+/// Requests whose traces were sent or dropped since startup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counts {
     pub sent: u64,
@@ -48,7 +50,7 @@ struct Inner {
     scheme: &'static str,
     numbers: Numbers,
     queue: Mutex<VecDeque<Handled>>,
-    /// A message is full, or the server stops.
+    /// Notified when a message is full or the server is stopping.
     is_due: Notify,
     stopping: AtomicBool,
     has_ended: AtomicBool,
@@ -67,7 +69,7 @@ impl Exporter {
         let url = match TargetUrl::parse(telemetry.endpoint.as_deref()?) {
             Ok(url) => url,
             Err(error) => {
-                tracing::warn!(%error, "no traces are sent");
+                tracing::warn!(%error, "trace export is disabled");
                 return None;
             }
         };
@@ -78,7 +80,7 @@ impl Exporter {
         ] {
             resource.entry(name.to_owned()).or_insert(value);
         }
-        tracing::info!(host = url.host(), port = url.port(), "traces are sent");
+        tracing::info!(host = url.host(), port = url.port(), "exporting traces");
         let exporter = Exporter(Arc::new(Inner {
             telemetry: telemetry.clone(),
             resource: otlp::resource(&resource),
@@ -152,13 +154,13 @@ impl Exporter {
                     Ok(()) => {
                         self.0.sent.fetch_add(count, Ordering::Relaxed);
                         if std::mem::take(&mut is_failing) {
-                            tracing::info!("the collector takes traces again");
+                            tracing::info!("the collector is accepting traces again");
                         }
                     }
                     Err(error) => {
                         self.0.lost.fetch_add(count, Ordering::Relaxed);
                         if !std::mem::replace(&mut is_failing, true) {
-                            tracing::warn!(%error, "the collector takes no traces; they are dropped");
+                            tracing::warn!(%error, "the collector is not accepting traces; they are dropped");
                         }
                     }
                 }
@@ -199,7 +201,7 @@ impl Exporter {
                 }
                 Err(_) => {}
             }
-            // A server that stops does not wait for a collector that is away.
+            // A server that is stopping does not wait for an unreachable collector.
             let _ = clock::timeout(wait, self.0.is_due.notified()).await;
             wait *= 2;
         }

@@ -1,15 +1,17 @@
-//! What became of the last requests, and how long each of their steps took: for `minikv explain`, and for a collector of traces.
+//! The outcome and step timings of recent requests, for `minikv explain` and for a trace collector.
 //!
 //! ```text
-//!   head of a request ── begin ──> Handled: what it asks for, its recording (core's `steps`), perhaps a span
-//!   its answer was sent ── end ──> `recent`: in memory, the last ones of this server
+//!   head of a request ── begin ──> Handled: what it requests, its recording (core's `steps`), perhaps a span
+//!   response was sent ──── end ──> `recent`: in memory, the last ones of this server
 //!                            └───> `exporter`: every few seconds, to the collector, if one is set
 //! ```
 //! Always true:
-//! * nothing here delays or fails a request: what has no room is dropped and counted;
-//! * no header is kept, and nothing of a URL's query. Keys of objects are in memory only, and leave the server in no trace.
+//! * nothing here delays or fails a request. Anything that does not fit is dropped and counted;
+//! * headers and URL queries are not kept. Object keys are held only in memory and never appear in
+//!   an exported trace.
 //!
-//! Elsewhere: what a request waits for (core's `steps`), who did what, for months (`tenancy::audit`).
+//! Elsewhere: the steps that a request waits on (core's `steps`), the long-term record of who did
+//! what (`tenancy::audit`).
 
 mod context;
 mod exporter;
@@ -35,13 +37,13 @@ use exporter::Exporter;
 use recent::Recent;
 pub use recent::{KEPT, Memory};
 
-/// Note of a recording: the words of an error answer.
+/// The name of the recording note that holds an error response's message.
 pub const MESSAGE: &str = "message";
 
-/// Bucket and key of a request, from its host and its path.
+/// Extracts a request's bucket and key from its host and path.
 pub type Named = dyn Fn(&str, &str) -> (String, String) + Send + Sync;
 
-/// A request, from its head on. Cheap: three pieces of memory.
+/// The record of a request, created when its head arrives. Cheap: three allocations.
 #[derive(Clone, Debug)]
 pub struct Handled {
     pub recording: Arc<Recording>,
@@ -52,27 +54,27 @@ pub struct Handled {
     path: Box<str>,
     /// Bucket and key, if host and path do not name them as in S3.
     pub named: Option<Box<(String, String)>>,
-    /// Of the HTTP port, as the router has it.
+    /// For the HTTP port, the route that the router matched.
     pub route: Option<Box<str>>,
     pub client: Option<IpAddr>,
-    /// `None`: nobody has proven who they are.
+    /// `None` if the caller is not authenticated.
     pub who: Option<Arc<Principal>>,
-    /// Whose the bucket is.
+    /// The tenant that owns the bucket.
     pub tenant: Option<TenantId>,
     pub api: &'static str,
-    /// 0: its client left before there was an answer.
+    /// 0 if the client disconnected before the response.
     pub status: u16,
     pub error: Option<&'static str>,
     pub traffic: Traffic,
-    /// Until its answer began.
+    /// Time until the response started.
     pub answered_after: Duration,
-    /// Until its answer was sent, or given up.
+    /// Time until the response was sent or abandoned.
     pub took: Duration,
     /// `None`: it is not traced.
     pub span: Option<Box<Span>>,
 }
 
-/// The requests of this server. See the head of this file.
+/// The requests of this server. See the module documentation.
 pub struct Requests {
     recent: Recent,
     exporter: Option<Exporter>,
@@ -88,7 +90,7 @@ impl Default for Requests {
 }
 
 impl Requests {
-    /// `node`: as the resource of its traces names this server.
+    /// `node`: this server's ID in the resource of its traces.
     pub fn start(telemetry: &Telemetry, node: u64, https: bool, named: Arc<Named>) -> Requests {
         Requests {
             recent: Recent::default(),
@@ -126,13 +128,13 @@ impl Requests {
         if let (Some(exporter), Some(_)) = (&self.exporter, &handled.span) {
             exporter.add(&handled);
         }
-        // Without a number nobody can ask for it.
+        // A request without an ID cannot be looked up.
         if handled.recording.number() != 0 {
             self.recent.add(handled);
         }
     }
 
-    /// A request of the last ones.
+    /// Finds a recent request.
     pub fn find(&self, number: u64) -> Option<Handled> {
         self.recent.find(number)
     }
@@ -150,13 +152,13 @@ impl Requests {
         self.exporter.is_some()
     }
 
-    /// What the collector has taken, and what was dropped.
+    /// How many traces the collector accepted, and how many were dropped.
     pub fn counts(&self) -> Counts {
         let counts = self.exporter.as_ref().map(Exporter::counts);
         counts.unwrap_or_default()
     }
 
-    /// Sends what is left, for at most this time.
+    /// Sends the remaining traces, waiting at most `within`.
     pub async fn stop(&self, within: Duration) {
         if let Some(exporter) = &self.exporter {
             exporter.stop(within).await;

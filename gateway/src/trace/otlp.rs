@@ -1,9 +1,10 @@
-//! Requests as OTLP says them: one span for the request, one for each step that it waited for.
+//! Encodes requests as OTLP: one span for the request, and one for each step that it waited on.
 //!
-//! Numbers of fields are those of opentelemetry-proto 1.x, where they are stable; a test decodes them with the types that OpenTelemetry
-//! publishes. Names of attributes are OpenTelemetry's, as far as it has one.
+//! Field numbers are those of opentelemetry-proto 1.x, where they are stable. A test decodes them
+//! with the types that OpenTelemetry publishes. Attributes use OpenTelemetry's names where they
+//! exist.
 //!
-//! Always true: no key of an object and no query of a URL is in a span.
+//! Always true: spans contain no object keys and no URL queries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -112,7 +113,8 @@ enum Value {
 const INTERNAL: i32 = 1;
 const SERVER: i32 = 2;
 const ERROR: i32 = 2;
-/// In `flags`: the trace's own "sampled", and that bits 8 and 9 say whether the parent is another process.
+/// Bits of `flags`. Bit 0 is the trace's "sampled" flag, and bits 8 and 9 say whether the parent is
+/// in another process.
 const SAMPLED: u32 = 1;
 const SAYS_REMOTE: u32 = 1 << 8;
 const IS_REMOTE: u32 = 1 << 9;
@@ -147,12 +149,12 @@ pub fn resource(attributes: &BTreeMap<String, String>) -> Resource {
     }
 }
 
-/// What turns requests into spans.
+/// Converts requests into spans.
 pub struct Writer<'a> {
     pub resource: &'a Resource,
     pub named: &'a Named,
     pub scheme: &'static str,
-    /// The same moment, by both clocks.
+    /// The same moment on the monotonic clock and the wall clock.
     pub now: Instant,
     pub now_unix_ms: u64,
 }
@@ -257,7 +259,7 @@ impl Writer<'_> {
     }
 }
 
-/// Few values, as OpenTelemetry wants it.
+/// A low-cardinality span name, as OpenTelemetry requires.
 fn name(request: &Handled) -> String {
     match &request.route {
         Some(route) => format!("{} {route}", request.method),
@@ -265,7 +267,7 @@ fn name(request: &Handled) -> String {
     }
 }
 
-/// A refusal (4xx) is no error of the server.
+/// A rejection (4xx) is not a server error.
 fn status(request: &Handled) -> Option<Status> {
     let message = match request.status {
         0 => "ClientLeft",

@@ -1,9 +1,9 @@
-//! The last requests of this server, in memory.
+//! This server's most recent requests, in memory.
 //!
 //! Always true:
-//! * it keeps the last `KEPT` requests that failed or were slow, and the last `KEPT` others. So a busy server still knows what was refused a
-//!   while ago;
-//! * an object that is not there (404) is no failure: programs ask for many.
+//! * it keeps the last `KEPT` failed or slow requests, and the last `KEPT` others, so a busy server
+//!   still has requests that were rejected a while ago;
+//! * a missing object (404) is not a failure, because programs request many of them.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::Handled;
 
-/// Of each kind.
+/// Requests kept of each kind.
 pub const KEPT: usize = 1024;
 const SLOW: Duration = Duration::from_secs(1);
 
@@ -23,10 +23,10 @@ pub struct Recent {
     others: Ring,
 }
 
-/// How far back requests are known.
+/// How far back the kept requests reach.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Memory {
-    /// Those that failed or were slow.
+    /// Failed or slow requests.
     pub notable: Duration,
     pub others: Duration,
 }
@@ -58,7 +58,7 @@ impl Default for Ring {
 impl Ring {
     fn add(&self, handled: Box<Handled>) {
         let place = self.next.fetch_add(1, Ordering::Relaxed) % KEPT;
-        // The one before is dropped after the lock.
+        // The replaced entry is dropped after the lock is released.
         let _before = self.places[place].lock().replace(handled);
     }
 
@@ -70,7 +70,7 @@ impl Ring {
         })
     }
 
-    /// Since when it has all. `None`: nothing was dropped yet.
+    /// The time since which the ring holds every request. `None` if nothing has been dropped yet.
     fn since(&self) -> Option<Instant> {
         let next = self.next.load(Ordering::Relaxed);
         let oldest = self.places[next % KEPT].lock();
@@ -129,9 +129,9 @@ mod tests {
         requests.end(handled);
     }
 
-    /// A refusal is looked into after thousands of other requests.
+    /// A rejection can still be investigated after thousands of other requests.
     #[test]
-    fn failures_are_known_for_longer_than_successes() {
+    fn failures_are_kept_longer_than_successes() {
         sim::run(1, async {
             let requests = requests();
             handle(&requests, 1, 403).await;

@@ -32,7 +32,7 @@ fn policy_keeps_the_dialect_that_it_was_created_with() {
     std::fs::write(dir.join("app.json"), OBJECTS_OF_APP).unwrap();
     ok(dir, &["policy", "put", "of-aws", "app.json"]);
     assert_eq!(put_as_mc(dir, &server, "of-minio", OBJECTS_OF_APP).0, 200);
-    // Each is overwritten the other way.
+    // Overwrite each policy through the other API.
     ok(dir, &["policy", "put", "of-minio", "app.json"]);
     assert_eq!(put_as_mc(dir, &server, "of-aws", OBJECTS_OF_APP).0, 200);
     let (_, refused) = fails(

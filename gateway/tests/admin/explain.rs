@@ -1,4 +1,4 @@
-//! `policy explain` against what requests get.
+//! Compares `policy explain` with the outcome of real requests.
 
 use std::path::Path;
 
@@ -66,7 +66,7 @@ const BUCKETS: [(&str, &str); 4] = [
 
 const BLOCK: &str = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>";
 
-/// Method, what follows the bucket in the URL, action, and what follows the bucket in the question.
+/// Method, URL suffix after the bucket, action, and resource suffix after the bucket for `explain`.
 const CALLS: [(&str, &str, &str, &str); 10] = [
     ("GET", "/a", "s3:GetObject", "/a"),
     ("GET", "/secret", "GET", "/secret"),
@@ -165,7 +165,7 @@ impl World {
     }
 }
 
-/// Many callers, buckets and actions: what `explain` says is what a request gets.
+/// Across many callers, buckets and actions, `explain` predicts the outcome of the request.
 #[test]
 fn explanation_and_request_never_disagree() {
     let world = World::start();
@@ -205,7 +205,8 @@ fn explanation_and_request_never_disagree() {
     assert!(allowed > 100 && denied > 100, "{allowed} {denied}");
 }
 
-/// Whoever asks learns what decided, and how to change it; and no more than they may know.
+/// The explanation says what decided and how to change it, but reveals nothing that the caller may
+/// not see.
 #[test]
 fn explanation_names_what_decided_and_what_would_allow_it() {
     let world = World::start();
@@ -229,7 +230,7 @@ fn explanation_names_what_decided_and_what_would_allow_it() {
         "{said}"
     );
 
-    // The advice is tried by whoever reads it.
+    // The suggested command works.
     ok(dir, &["user", "create", "eve"]);
     let said = explain(&["--user", "eve", "GET", "plain/a"]);
     let advice = said.split("minikv ").nth(1).unwrap().trim();
@@ -240,7 +241,8 @@ fn explanation_names_what_decided_and_what_would_allow_it() {
     let said = explain(&["--user", "eve", "GET", "plain/a"]);
     assert!(said.contains("minikv user enable eve"), "{said}");
 
-    // An administrator of acme asks about acme's users, and does not read the policies of others' buckets.
+    // An administrator of acme can query acme's users, but cannot read the policies of other
+    // tenants' buckets.
     let about = |who: &str| world.explain(&boss, who, "s3:GetObject", "photos/a");
     let (status, said) = about("user=guest");
     assert_eq!((status, &said["allowed"]), (200, &true.into()), "{said}");

@@ -1,4 +1,4 @@
-//! `/admin/v1/` of a real server, asked as other programs ask it.
+//! Tests `/admin/v1/` on a real server, the way other programs call it.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,

@@ -1,4 +1,4 @@
-//! The OpenAPI document against what a server answers.
+//! Compares the OpenAPI document with a server's responses.
 
 use std::collections::BTreeSet;
 
@@ -96,7 +96,7 @@ const ASKED: &[(&str, &str, &str)] = &[
         "",
     ),
     ("DELETE", "/admin/v1/quotas/buckets/demo", ""),
-    // Nobody connects to it.
+    // The server never connects to this target.
     (
         "PUT",
         "/admin/v1/targets/hooks",
@@ -171,7 +171,7 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("DELETE", "/admin/v1/tenants/acme", ""),
 ];
 
-/// The path of the document that a request's path belongs to. One without places counts first.
+/// The document path that matches a request path. Paths with fewer parameters take precedence.
 fn route<'a>(document: &'a Value, path: &str) -> &'a String {
     let path = path.split('?').next().unwrap();
     let routes = document["paths"].as_object().unwrap().keys();
@@ -188,9 +188,9 @@ fn route<'a>(document: &'a Value, path: &str) -> &'a String {
     found.unwrap_or_else(|| panic!("{path} is not described"))
 }
 
-/// Whoever generates a client from the document can read every answer.
+/// A client generated from the document can read every response.
 #[test]
-fn every_answer_is_as_the_document_says() {
+fn every_response_matches_the_document() {
     if super::process::five_nodes::skips("founds its own cluster") {
         return;
     }
@@ -202,7 +202,7 @@ fn every_answer_is_as_the_document_says() {
     let root = Key::of_root(home.path());
     let (_, document) = root.ask(&server, "GET", "/admin/v1/openapi.json", "");
     let (mut done, mut seen) = (BTreeSet::new(), BTreeSet::new());
-    // The id of a request that is remembered.
+    // The ID of a request that the server still has.
     let refused = super::process::http_whole(&server.s3, "GET", "/", &[], b"");
     let id = refused
         .lines()
@@ -247,7 +247,7 @@ fn every_answer_is_as_the_document_says() {
             );
         }
     }
-    // A path tells its methods, and nothing to strangers.
+    // An unsupported method gets 405, but an anonymous caller learns nothing.
     let (status, said) = root.ask(&server, "PATCH", "/admin/v1/users", "");
     assert_eq!(
         (status, &said["error"]["code"]),

@@ -1,13 +1,13 @@
-//! Whether a JSON value is as a schema says: what the document of `/admin/v1/` uses of JSON Schema.
+//! Validates a JSON value against the subset of JSON Schema that the `/admin/v1/` document uses.
 
 use serde_json::{Map, Value};
 
-/// `document`: where `$ref` leads. Panics with the place that does not fit.
+/// `document` resolves `$ref`. Panics with the location of the mismatch.
 pub fn check(document: &Value, schema: &Value, value: &Value, at: &str) {
     let words = match schema {
         Value::Bool(true) => return,
         Value::Object(words) => words,
-        other => panic!("{at}: {other} is no schema that takes anything"),
+        other => panic!("{at}: {other} is not a schema that accepts any value"),
     };
     for (word, said) in words {
         match word.as_str() {
@@ -20,7 +20,7 @@ pub fn check(document: &Value, schema: &Value, value: &Value, at: &str) {
                     .as_array()
                     .map_or(std::slice::from_ref(said), Vec::as_slice);
                 let fits = types.iter().any(|one| is(one.as_str().unwrap(), value));
-                assert!(fits, "{at}: {value} is no {said}");
+                assert!(fits, "{at}: {value} is not of type {said}");
             }
             "enum" => assert!(said.as_array().unwrap().contains(value), "{at}: {value}"),
             "const" => assert_eq!(said, value, "{at}"),
@@ -58,7 +58,7 @@ pub fn check(document: &Value, schema: &Value, value: &Value, at: &str) {
     }
 }
 
-/// Every field is described, so that none is there that clients do not know of.
+/// Every field must be described, so that responses have no fields that clients do not know.
 fn check_fields(document: &Value, schema: &Map<String, Value>, value: &Value, at: &str) {
     for (name, inner) in value.as_object().into_iter().flatten() {
         let described = schema["properties"].get(name);
@@ -76,6 +76,6 @@ fn is(kind: &str, value: &Value) -> bool {
         "string" => value.is_string(),
         "array" => value.is_array(),
         "object" => value.is_object(),
-        kind => panic!("{kind} is no type"),
+        kind => panic!("{kind} is not a type"),
     }
 }

@@ -1,16 +1,16 @@
-//! Join tokens: what `minikv cluster token` prints, and a new node or gateway shows.
+//! Join tokens: printed by `minikv cluster token`, and presented by a new node or gateway.
 //!
 //! ```text
 //!   base64url( cluster id 16 | fingerprint of the cluster's CA 32 | what it admits 8 | HMAC-SHA256 of all that 32 )
 //!     what it admits:   0 | a node, until this second since 1970      1 | gateways; number of the token in the list
 //! ```
 //! Always true:
-//! * the new node believes only a server whose certificate comes from the CA in the token;
-//! * the cluster believes only a token that it has made itself. The key of the HMAC comes from the CA's private key, which no new node
-//!   has;
-//! * a token for nodes expires after a day, and no list of them is kept. One for gateways is good for every start of every gateway,
-//!   until it is taken off the list (`gateway_tokens`);
-//! * neither admits what the other one does.
+//! * the new node trusts only a server whose certificate is issued by the CA in the token;
+//! * the cluster accepts only tokens that it issued. The HMAC key is derived from the CA's private
+//!   key, which no new node has;
+//! * a node token expires after a day, and node tokens are not recorded. A gateway token is valid
+//!   for every start of every gateway until it is removed from the list (`gateway_tokens`);
+//! * a node token does not admit a gateway, and vice versa.
 
 use std::str::FromStr;
 
@@ -27,7 +27,7 @@ const BODY: usize = 16 + 32 + 8;
 const LEN: usize = BODY + 32;
 const FOR_GATEWAYS: u64 = 1 << 63;
 
-/// Who may join with a token.
+/// The role that a token admits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Admits {
     Node {
@@ -50,41 +50,40 @@ pub struct JoinToken {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TokenError {
-    #[error("this is no join token; `minikv cluster token` on a running node prints one")]
+    #[error("invalid join token; run `minikv cluster token` on a running node to get one")]
     Form,
-    #[error("the join token is of another cluster")]
+    #[error("the join token belongs to another cluster")]
     OtherCluster,
     #[error(
-        "the join token has expired; `minikv cluster token` on a running node prints a new one"
+        "the join token has expired; run `minikv cluster token` on a running node to get a new one"
     )]
     Expired,
     #[error(
-        "this token admits gateways only; `minikv cluster token` on a running node prints one for a node that stores data"
+        "this token admits gateways only; run `minikv cluster token` on a running node to get one for a storage node"
     )]
     ForGateways,
     #[error(
-        "this token admits a node that stores data, and expires; `minikv cluster token --role gateway` on a running node prints one for \
-         gateways"
+        "this token is for storage nodes and expires; run `minikv cluster token --role gateway` on a running node to get one for gateways"
     )]
     ForNodes,
     #[error(
-        "the token was revoked; `minikv cluster token --role gateway` on a running node prints a new one"
+        "the token was revoked; run `minikv cluster token --role gateway` on a running node to get a new one"
     )]
     Revoked,
-    #[error("the join token is not genuine; `minikv cluster token` on a running node prints one")]
+    #[error("the join token is not genuine; run `minikv cluster token` on a running node to get one")]
     Forged,
 }
 
 fn mac_of(authority: &str, body: &[u8]) -> Hmac<Sha256> {
     let key = Hmac::<Sha256>::new_from_slice(authority.as_bytes());
-    let mut mac = key.expect("a key of any length will do");
+    let mut mac = key.expect("HMAC accepts keys of any length");
     mac.update(b"minikv join token\0");
     mac.update(body);
     mac
 }
 
 impl Admits {
-    /// A node that joins within a day.
+    /// Admits a node that joins within a day.
     pub fn node(now: u64) -> Admits {
         Admits::Node {
             until: now + VALID_SECONDS,
@@ -133,7 +132,7 @@ impl JoinToken {
         body
     }
 
-    /// Whether who shows this token may join, unless the token was revoked.
+    /// Checks whether the bearer of this token may join. Does not check for revocation.
     pub fn check(&self, cluster: u128, authority: &str, now: u64) -> Result<(), TokenError> {
         if self.cluster != cluster {
             return Err(TokenError::OtherCluster);
@@ -173,7 +172,7 @@ impl FromStr for JoinToken {
     }
 }
 
-/// The value of `join`: token, and addresses of nodes.
+/// Parses the `join` setting into a token and node addresses.
 pub fn parse_join(text: &str) -> Result<(JoinToken, Vec<String>), TokenError> {
     let (token, addresses) = text.trim().split_once('@').ok_or(TokenError::Form)?;
     let addresses = addresses.split(',').map(str::trim);
@@ -195,7 +194,7 @@ mod tests {
     const CA: &str = "the CA's certificate and key";
 
     #[test]
-    fn a_token_admits_for_a_day_and_only_to_its_cluster() {
+    fn token_is_valid_for_a_day_and_only_for_its_cluster() {
         let token = JoinToken::new(7, [5; 32], CA, Admits::node(1000));
         let shown = format!("{}@node-1:9002\n", token.text().expose());
         let (read, addresses) = parse_join(&shown).unwrap();
@@ -209,9 +208,10 @@ mod tests {
         assert_eq!(read.check(7, "another CA", 1000), Err(TokenError::Forged));
     }
 
-    /// It stands in the settings of a gateway that may be started again in a year, when the node beside the token has gone.
+    /// The token stays in a gateway's settings. The gateway may restart a year later, when the node
+    /// listed with the token is gone.
     #[test]
-    fn a_token_for_gateways_does_not_expire_and_names_several_nodes() {
+    fn gateway_token_does_not_expire_and_lists_several_nodes() {
         let admits = Admits::Gateways { number: 3 };
         let token = JoinToken::new(7, [5; 32], CA, admits);
         let shown = format!("{}@node-1:9002, [fd00::2]:9002", token.text().expose());
@@ -221,9 +221,9 @@ mod tests {
         assert_eq!(read.check(7, CA, 1 << 40), Ok(()));
     }
 
-    /// Whoever changes the end of a token, or anything else, has no token.
+    /// Changing the expiry, or any other field, invalidates the token.
     #[test]
-    fn a_changed_token_is_refused() {
+    fn modified_token_is_rejected() {
         let token = JoinToken::new(7, [5; 32], CA, Admits::node(1000));
         for admits in [Admits::node(1001), Admits::Gateways { number: 1 }] {
             let changed = JoinToken { admits, ..token };

@@ -1,9 +1,10 @@
-//! A node without a majority: its ports answer, and say so.
+//! Serves both ports while the node waits for a majority, and reports that state.
 //!
 //! Always true:
-//! * probes tell the truth meanwhile: the process lives, and is not ready;
-//! * of all commands only `minikv cluster status` and `minikv cluster recover` are answered. Group 0 cannot say whose keys are right, so
-//!   the root keys count that this node was given, or has seen at its last start.
+//! * probes stay accurate: the process is live but not ready;
+//! * only `minikv cluster status` and `minikv cluster recover` are served. Group 0 cannot verify
+//!   access keys, so the node accepts the root keys that it was configured with or saw at its last
+//!   start.
 
 use std::io;
 use std::net::SocketAddr;
@@ -33,7 +34,7 @@ use crate::serve::service_manager;
 use crate::serve::shutdown::stopper;
 use crate::serve::tls::Tls;
 
-/// A cluster that is started as a whole has a leader by then.
+/// If all nodes start together, the cluster has a leader within this time.
 const QUIET: Duration = Duration::from_millis(1500);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -93,11 +94,11 @@ impl Handler for Waiting {
 }
 
 fn unavailable() -> Response<Body> {
-    let why = "This node waits for a majority of its cluster.";
+    let why = "This node is waiting for a majority of its cluster.";
     refusal("ServiceUnavailable", StatusCode::SERVICE_UNAVAILABLE, why).map(Body::new)
 }
 
-/// Opens to the root keys that are known without group 0. `None`: there are none.
+/// A gate that accepts the root keys known without group 0. `None` if no keys are known.
 pub(super) fn local_gate(config: &Config) -> Option<Gate> {
     let (keys, mut tokens) = (KeyStore::new(), None);
     let mut take = |access_key: &str, secret_key: &str| {
@@ -114,7 +115,7 @@ pub(super) fn local_gate(config: &Config) -> Option<Gate> {
     Some(Gate::new(Arc::new(keys), tokens?))
 }
 
-/// A second handle of the same listener: connections go to whoever accepts.
+/// Duplicates a listener's handle. Each connection goes to the handle that accepts it first.
 fn twin(listener: TcpListener) -> io::Result<(TcpListener, TcpListener)> {
     let listener = listener.into_std()?;
     let twin = listener.try_clone()?;
@@ -124,7 +125,8 @@ fn twin(listener: TcpListener) -> io::Result<(TcpListener, TcpListener)> {
     ))
 }
 
-/// Reads the root credentials as soon as a majority answers. Until then both ports are served by `Waiting`.
+/// Reads the root credentials as soon as a majority responds. Until then, `Waiting` serves both
+/// ports.
 pub async fn for_majority(
     probes: &Probes,
     ports: [TcpListener; 2],
@@ -137,7 +139,7 @@ pub async fn for_majority(
         let mut told = String::new();
         loop {
             match kv.root_credentials().await {
-                // A gateway hears a moment later which groups there are.
+                // A gateway receives the list of groups slightly later.
                 Ok(_) if node.is_gateway() && node.ready().is_err() => {}
                 Ok(root) => return root,
                 Err(KvError::Unavailable(why)) => tracing::debug!(why, "no root credentials yet"),
@@ -155,8 +157,7 @@ pub async fn for_majority(
         return Ok((ports, root));
     }
     tracing::warn!(
-        "no majority of the cluster answers yet; this node serves as soon as there is one. If the others are lost for good: minikv \
-         cluster recover --lost NODE,..."
+        "no majority of the cluster is reachable yet; this node starts serving as soon as one is. If the other nodes are permanently lost, run: minikv cluster recover --lost NODE,..."
     );
     service_manager::ready("waiting for a majority of the cluster");
     let [s3, http] = ports;
@@ -177,6 +178,6 @@ pub async fn for_majority(
     drop(stop);
     let root = read.await;
     stopper.stop(Duration::from_secs(1)).await;
-    tracing::info!("a majority answers");
+    tracing::info!("a majority of the cluster is reachable");
     Ok(([s3, http], root))
 }

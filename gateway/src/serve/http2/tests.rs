@@ -10,7 +10,7 @@ use super::*;
 use crate::serve::listener;
 use crate::serve::shutdown::{Stopper, stopper};
 
-/// Answers with as many bytes as the path says; `/wait` takes half a second.
+/// Responds with the number of bytes given in the path. `/wait` takes half a second.
 #[derive(Clone)]
 struct Bytewise;
 
@@ -74,7 +74,7 @@ async fn server(connections: u32) -> (SocketAddr, Stopper) {
 }
 
 #[test]
-fn http_2_is_known_by_its_first_bytes() {
+fn http_2_is_detected_by_its_first_bytes() {
     assert!(is_begun_by(PREFACE) && is_begun_by(&PREFACE[..16]));
     assert!(is_begun_by(&[PREFACE, b"\0\0"].concat()));
     for other in [&b""[..], b"PUT /a HTTP/1.1\r\n", b"PRI * HTTP/2.1\r\n"] {
@@ -82,9 +82,10 @@ fn http_2_is_known_by_its_first_bytes() {
     }
 }
 
-/// A program that asks now and then need not connect each time, unless others need its place.
+/// A client that sends occasional requests does not have to reconnect, unless other clients need
+/// its slot.
 #[tokio::test]
-async fn an_idle_connection_stays_until_places_run_short() {
+async fn idle_connection_stays_open_until_slots_run_low() {
     let (addr, _stopper) = server(100).await;
     let mut client = Client::connect(addr).await;
     for _ in 0..2 {
@@ -98,9 +99,9 @@ async fn an_idle_connection_stays_until_places_run_short() {
     assert!(client.ends().await);
 }
 
-/// Nor does a client keep the memory and the place of an answer that it does not read.
+/// A client cannot hold memory and a slot by not reading a response.
 #[tokio::test]
-async fn an_answer_that_nobody_reads_ends_its_connection() {
+async fn unread_response_closes_its_connection() {
     let (addr, _stopper) = server(100).await;
     let mut client = Client::connect(addr).await;
     let long = 32 << 20;
@@ -112,7 +113,7 @@ async fn an_answer_that_nobody_reads_ends_its_connection() {
 }
 
 #[tokio::test]
-async fn a_request_in_flight_outlives_the_order_to_stop() {
+async fn in_flight_request_completes_during_shutdown() {
     let (addr, stopper) = server(100).await;
     let mut client = Client::connect(addr).await;
     let (answer, all) = tokio::join!(client.ask("wait"), async {

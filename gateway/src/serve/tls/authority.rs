@@ -1,10 +1,10 @@
 //! `--tls auto`: a local CA, and certificates for this server.
 //!
 //! ```text
-//!   DATA/tls/ca-key.pem   the CA's key, made once; only its owner can read it
+//!   DATA/tls/ca-key.pem   the CA's key, created once; only its owner can read it
 //!   DATA/tls/ca.pem       the CA's certificate, which clients must trust
 //! ```
-//! The server's own key is made at every start, and is kept in memory only.
+//! The server's own key is generated at every start and kept only in memory.
 //!
 //! Always true:
 //! * the CA stays the same after restarts, changes of address, and the loss of `ca.pem`, which is written again from its key;
@@ -36,12 +36,12 @@ use crate::serve::whole_file;
 const DAY: u64 = 86_400;
 /// Ten years: when a CA expires, every client needs a new one.
 const CA_DAYS: u64 = 3_652;
-/// Browsers refuse certificates that are valid for longer.
+/// Browsers reject certificates that are valid for longer.
 pub const LEAF_DAYS: u64 = 397;
 
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    #[error("cannot keep the CA of --tls auto in {path}: {cause}")]
+    #[error("cannot access the CA of --tls auto in {path}: {cause}")]
     Io {
         path: PathBuf,
         #[source]
@@ -49,9 +49,9 @@ pub enum AuthorityError {
     },
     #[error("{path} is not the key that --tls auto wrote; restore it, or remove the directory {dir} for a new CA (clients then need the new ca.pem)", dir = path.parent().unwrap_or(path).display())]
     InvalidKey { path: PathBuf },
-    #[error("{path} is gone, and the certificate that clients trust is still there; restore the key, or remove the directory {dir} for a new CA (clients then need the new ca.pem)", dir = path.parent().unwrap_or(path).display())]
+    #[error("{path} is missing, but the certificate that clients trust still exists; restore the key, or remove the directory {dir} to create a new CA (clients then need the new ca.pem)", dir = path.parent().unwrap_or(path).display())]
     LostKey { path: PathBuf },
-    #[error("cannot make a certificate: {0}")]
+    #[error("cannot create a certificate: {0}")]
     Sign(#[from] rcgen::Error),
     #[error("cannot use the new key: {0}")]
     Key(#[from] rustls::Error),
@@ -63,7 +63,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Opens the CA of this data directory, or makes one. `now` is in Unix time.
+    /// Opens the CA of this data directory, or creates one. `now` is in Unix time.
     pub fn open(data_dir: &Path, now: u64) -> Result<Authority, AuthorityError> {
         let dir = data_dir.join("tls");
         let io = |path: &Path| {
@@ -101,7 +101,7 @@ impl Authority {
         if !cert.as_deref().is_some_and(|pem| belongs(pem, &key)) {
             if cert.is_some() {
                 let path = path.display();
-                tracing::warn!(%path, "the certificate did not belong to the CA's key; clients must trust the new one");
+                tracing::warn!(%path, "the certificate did not match the CA's key and is being replaced; clients must trust the new one");
             }
             let cert = params.self_signed(&key)?;
             whole_file::write(&path, cert.pem().as_bytes(), 0o644).map_err(io(&path))?;
@@ -118,7 +118,7 @@ impl Authority {
         &self.ca_cert
     }
 
-    /// Makes a key, and a certificate for these names and addresses.
+    /// Generates a key, and a certificate for these names and addresses.
     pub fn issue(&self, names: &[String], now: u64) -> Result<CertifiedKey, AuthorityError> {
         let mut params = CertificateParams::new(names)?;
         params.distinguished_name = named("minikv server");
@@ -211,7 +211,8 @@ fn is_name(text: &str) -> bool {
     !text.is_empty() && text.chars().all(fits)
 }
 
-/// The address that this machine sends from. Connecting a UDP socket asks the routing table and sends nothing.
+/// This machine's outbound address. Connecting a UDP socket consults the routing table and sends
+/// nothing.
 fn own_address(listening: SocketAddr) -> Option<IpAddr> {
     let far = match listening.ip() {
         IpAddr::V4(_) => "192.0.2.1:9",
@@ -234,7 +235,7 @@ mod tests {
 
     /// Clients that trust the CA need no new one after a restart.
     #[test]
-    fn ca_outlives_a_restart_and_keeps_its_key_to_itself() {
+    fn ca_survives_a_restart_and_its_key_is_private() {
         let dir = tempfile::tempdir().unwrap();
         let first = Authority::open(dir.path(), NOW).unwrap();
         let pem = std::fs::read_to_string(first.ca_cert()).unwrap();
@@ -267,9 +268,9 @@ mod tests {
         );
     }
 
-    /// Clients trust the certificate, and a new key would not fit it.
+    /// Clients trust the certificate, and a new key would not match it.
     #[test]
-    fn a_lost_ca_key_is_not_replaced_silently() {
+    fn lost_ca_key_is_not_replaced_silently() {
         let dir = tempfile::tempdir().unwrap();
         let ca = Authority::open(dir.path(), NOW)
             .unwrap()
@@ -280,17 +281,17 @@ mod tests {
         std::fs::remove_file(&key).unwrap();
         let words = Authority::open(dir.path(), NOW).err().unwrap().to_string();
         assert!(
-            words.contains("ca-key.pem is gone") && words.contains("restore"),
+            words.contains("ca-key.pem is missing") && words.contains("restore"),
             "{words}"
         );
         assert!(!key.exists() && std::fs::read(&ca).unwrap() == pem);
         std::fs::remove_dir_all(dir.path().join("tls")).unwrap();
-        assert!(Authority::open(dir.path(), NOW).is_ok(), "the way out");
+        assert!(Authority::open(dir.path(), NOW).is_ok(), "the suggested fix works");
     }
 
-    /// Earlier versions could leave the certificate of a lost key beside a new one, and clients could verify nothing.
+    /// With the certificate of a lost key next to a new key, clients could not verify the server.
     #[test]
-    fn ca_certificate_is_always_that_of_the_key() {
+    fn ca_certificate_always_matches_the_key() {
         let [dir, other] = [(), ()].map(|()| tempfile::tempdir().unwrap());
         let ca = Authority::open(dir.path(), NOW)
             .unwrap()

@@ -1,4 +1,5 @@
-//! The certificate that clients get now. A running handshake keeps the one it began with.
+//! The certificate currently presented to clients. A handshake in progress keeps the one it started
+//! with.
 
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ impl CurrentCertificate {
 }
 
 impl ResolvesServerCert for CurrentCertificate {
-    // There is one certificate for all names. A client that asks for another name finds out by its own checks.
+    // One certificate covers all names. A client that requests another name detects the mismatch
+    // itself.
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.get())
     }

@@ -1,14 +1,15 @@
-//! TLS of the ports 9000 and 9001.
+//! TLS for ports 9000 and 9001.
 //!
 //! ```text
 //!   --tls-cert, --tls-key  ─> pair ──┐
 //!                                     ├─> CurrentCertificate ─> handshake ─> HTTP/1.1
-//!   --tls auto ─> authority ─> leaf ─┘       ^ renew: when files change, or a leaf is half-way to its end
+//!   --tls auto ─> authority ─> leaf ─┘       ^ renew: when files change, or a leaf is halfway to expiry
 //! ```
 //! Always true:
-//! * a port with TLS speaks nothing else; a plain HTTP request gets an error that says so, in plain HTTP;
-//! * a handshake has a timeout, and a place while it costs time; who waits for a client takes no place;
-//! * a new pair that does not fit is never used: the old one stays, and the log says why.
+//! * a TLS port accepts only TLS. A plain HTTP request gets a plain HTTP error that says so;
+//! * a handshake has a timeout. It holds a slot while it computes, but not while it waits for the
+//!   client;
+//! * an invalid new pair is never used: the old one stays in use, and the reason is logged.
 //!
 //! Elsewhere: where a pair comes from (`pair`, `authority`), when it is replaced (`renew`).
 
@@ -40,11 +41,11 @@ use current::CurrentCertificate;
 /// The first byte of every TLS connection.
 const HANDSHAKE: u8 = 0x16;
 
-/// Its name in a handshake.
+/// The ALPN name of HTTP/2.
 const HTTP2: &[u8] = b"h2";
 
 const PLAIN_HTTP: &str =
-    "This port speaks https, and the request came in plain http. Write https:// in the endpoint.\n";
+    "This port requires HTTPS, but the request was sent over plain HTTP. Use https:// in the endpoint.\n";
 
 /// The crypto provider of this process: ring. Each use names it, so that none depends on a global default.
 pub fn provider() -> Arc<CryptoProvider> {
@@ -74,7 +75,8 @@ impl Tls {
         })
     }
 
-    /// For a port that speaks HTTP/2, too. Who offers both goes on with HTTP/1.1: only clients of gRPC offer HTTP/2 alone.
+    /// For a port that also supports HTTP/2. A client that offers both gets HTTP/1.1, because only
+    /// gRPC clients offer just HTTP/2.
     pub fn with_http2(self) -> Tls {
         let mut config = ServerConfig::clone(&self.config);
         config.alpn_protocols.push(HTTP2.to_vec());
@@ -84,13 +86,14 @@ impl Tls {
         }
     }
 
-    /// Does the handshake. An error is for the log: the client has its answer already.
+    /// Performs the handshake. An error is only for the log, because the client has already
+    /// received its response.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         match tokio::time::timeout(self.timeout, self.handshake(stream)).await {
             Ok(done) => done,
             Err(_) => Err(io::Error::new(
                 io::ErrorKind::TimedOut,
-                "the TLS handshake was not done in time",
+                "the TLS handshake timed out",
             )),
         }
     }
@@ -107,7 +110,8 @@ impl Tls {
         let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let mut shaking = pin!(hello.into_stream(self.config.clone()));
         let place = self.places.acquire().await;
-        // The expensive half is computed at once. Then it is the client's turn.
+        // The expensive half is computed in this poll. After that, the handshake waits for the
+        // client.
         let computed = poll!(shaking.as_mut());
         drop(place);
         match computed {
@@ -121,7 +125,7 @@ pub fn is_http2(stream: &TlsStream<TcpStream>) -> bool {
     stream.get_ref().1.alpn_protocol() == Some(HTTP2)
 }
 
-/// What a connection agreed on, for access logs. AWS writes OpenSSL's names up to TLS 1.2.
+/// The negotiated version and cipher, for access logs. AWS uses OpenSSL's names up to TLS 1.2.
 pub fn secured(stream: &TlsStream<TcpStream>) -> Option<Secured> {
     use rustls::{CipherSuite as Suite, ProtocolVersion};
     let connection = stream.get_ref().1;
@@ -150,7 +154,7 @@ async fn refuse_plain_http(mut stream: TcpStream) -> io::Error {
         "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{PLAIN_HTTP}",
         PLAIN_HTTP.len()
     );
-    // When a socket is closed with unread bytes, the kernel's reset makes the client lose the answer.
+    // Closing a socket with unread bytes sends a reset, which makes the client lose the response.
     let mut head = [0; 4096];
     let _ = stream.try_read(&mut head);
     let _ = stream.write_all(answer.as_bytes()).await;

@@ -1,6 +1,6 @@
 //! A certificate chain and its key, in two PEM files.
 //!
-//! Always true: after `load`, the key belongs to the first certificate of the chain.
+//! Always true: after `load`, the key matches the first certificate of the chain.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ pub struct Pair {
 pub enum PairError {
     #[error("cannot read {path} ({setting}): {cause}")]
     Unreadable {
-        /// Which setting names it.
+        /// The setting that specifies the path.
         setting: &'static str,
         path: PathBuf,
         #[source]
@@ -33,13 +33,13 @@ pub enum PairError {
     },
     #[error("{path} ({setting}) {what}")]
     Invalid {
-        /// Which setting names it.
+        /// The setting that specifies the path.
         setting: &'static str,
         path: PathBuf,
         what: &'static str,
     },
     #[error(
-        "the key in {key} does not belong to the certificate in {cert}; give both from one order, or make new ones with --tls auto"
+        "the certificate in {cert} does not match the private key in {key}; provide a matching pair, or generate one with --tls auto"
     )]
     NoMatch { cert: PathBuf, key: PathBuf },
 }
@@ -56,12 +56,12 @@ impl Pair {
         // The parser's own message may contain parts of the key.
         let key = PrivateKeyDer::from_pem_slice(&text).map_err(|cause| match cause {
             pem::Error::NoItemsFound => {
-                invalid("holds no private key in PEM form that is not encrypted")
+                invalid("contains no unencrypted private key in PEM format")
             }
             _ => invalid("is not a readable PEM file"),
         })?;
         let key = any_supported_type(&key)
-            .map_err(|_| invalid("holds a key of a kind that is not supported; use ECDSA P-256 or P-384, Ed25519, or RSA of 2048 bits or more"))?;
+            .map_err(|_| invalid("contains an unsupported key type; use ECDSA P-256 or P-384, Ed25519, or RSA of 2048 bits or more"))?;
         let key = CertifiedKey::new(chain, key);
         match key.keys_match() {
             Ok(()) | Err(TlsError::InconsistentKeys(InconsistentKeys::Unknown)) => Ok(key),
@@ -72,7 +72,7 @@ impl Pair {
             Err(_) => Err(PairError::Invalid {
                 setting: "tls-cert",
                 path: self.cert.clone(),
-                what: "holds a certificate that cannot be read",
+                what: "contains a certificate that cannot be parsed",
             }),
         }
     }
@@ -93,7 +93,7 @@ pub fn certificates(
         .collect::<Result<_, _>>()
         .map_err(|_| invalid("is not a readable PEM file"))?;
     if chain.is_empty() {
-        return Err(invalid("holds no certificate in PEM form"));
+        return Err(invalid("contains no certificate in PEM format"));
     }
     Ok(chain)
 }
@@ -104,7 +104,7 @@ fn read(setting: &'static str, path: &Path) -> Result<Vec<u8>, PairError> {
         path: path.to_owned(),
         cause,
     })?;
-    // What is no text holds no PEM either, and is reported as that.
+    // A file that is not text contains no PEM either, and is reported that way.
     Ok(match text::read(&bytes, Syntax::Plain) {
         Ok(text) => text.into_owned().into_bytes(),
         Err(_) => bytes,

@@ -1,7 +1,9 @@
-//! Replaces the certificate while the server runs: when its files change, or when one of `--tls auto` is half-way to its end.
+//! Replaces the certificate while the server runs: when its files change, or when a `--tls auto`
+//! certificate is halfway to expiry.
 //!
-//! A new pair is written as two files, one after the other, so a check may find halves that do not fit. Then the old pair
-//! stays, the log says so, and the next change is tried again.
+//! A new pair is written as two files, one after the other, so a check may find a certificate and
+//! key that do not match. In that case the old pair stays in use, the error is logged, and loading
+//! is retried at the next change.
 
 use std::path::Path;
 use std::pin::pin;
@@ -45,7 +47,8 @@ impl Source {
     fn version(&self) -> Version {
         match self {
             Source::Files(pair) => Version::Files([stamp(&pair.cert), stamp(&pair.key)]),
-            // Renewed at half its time, so that it is still valid after the machine was suspended for a month.
+            // Renewed at half its lifetime, so that it is still valid after the machine has been
+            // suspended for a month.
             Source::Auto(..) => Version::Age(now() / (LEAF_DAYS * 86_400 / 2)),
         }
     }
@@ -57,7 +60,8 @@ enum Version {
     Age(u64),
 }
 
-/// Changes when a file is written or replaced, or when a link leads to another one (as Kubernetes replaces secrets).
+/// Changes when a file is written or replaced, or when a symlink points to another file (which is
+/// how Kubernetes replaces secrets).
 type Stamp = (SystemTime, u64, u64);
 
 fn stamp(path: &Path) -> Option<Stamp> {
@@ -73,7 +77,7 @@ pub fn now() -> u64 {
         .as_secs()
 }
 
-/// A source, and the certificate that it gave last.
+/// A source, and the certificate that was last loaded from it.
 pub struct Watched {
     source: Source,
     seen: Version,
@@ -98,7 +102,7 @@ impl Watched {
         self.current.clone()
     }
 
-    /// Has the source checked without waiting for the next interval.
+    /// Triggers a check of the source without waiting for the next interval.
     pub fn at_once(&self) -> Arc<Notify> {
         self.at_once.clone()
     }
@@ -155,7 +159,7 @@ mod tests {
 
     /// Half a pair, or a file that is not PEM, changes nothing.
     #[tokio::test]
-    async fn new_pair_is_shown_and_a_bad_one_never() {
+    async fn new_pair_is_served_and_an_invalid_one_never_is() {
         let dir = tempfile::tempdir().unwrap();
         let [old, new] = [(), ()]
             .map(|()| rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap());

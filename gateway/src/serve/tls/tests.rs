@@ -1,4 +1,4 @@
-//! Handshakes as clients make them, over real sockets.
+//! TLS handshakes from real clients over real sockets.
 #![allow(clippy::unwrap_used)]
 
 use std::net::SocketAddr;
@@ -134,7 +134,7 @@ async fn client_that_trusts_the_ca_is_served() {
     assert!(port.connect("localhost", &[TLS13], &[b"h2"]).await.is_err());
 }
 
-/// The next connection gets a renewed certificate; a running one goes on.
+/// The next connection gets the renewed certificate, and an open connection keeps working.
 #[tokio::test]
 async fn renewed_certificate_is_seen_by_the_next_connection() {
     let port = port(Limits::default()).await;
@@ -151,9 +151,9 @@ async fn renewed_certificate_is_seen_by_the_next_connection() {
     assert!(ask(before).await.ends_with("hello"));
 }
 
-/// The answer tells a user who wrote http to write https.
+/// The response tells a user who typed http to use https.
 #[tokio::test]
-async fn plain_http_is_answered_with_a_hint() {
+async fn plain_http_gets_a_hint_to_use_https() {
     let port = port(Limits::default()).await;
     let answer = ask(TcpStream::connect(port.addr).await.unwrap()).await;
     assert!(
@@ -162,9 +162,9 @@ async fn plain_http_is_answered_with_a_hint() {
     );
 }
 
-/// A handshake that stops half-way is ended, and so is a silent connection. They do not keep others out.
+/// A stalled handshake and a silent connection are both closed. Neither blocks other clients.
 #[tokio::test]
-async fn slow_handshakes_and_silent_connections_are_ended_and_keep_nobody_out() {
+async fn stalled_handshakes_are_closed_and_do_not_block_others() {
     let port = port(Limits {
         handshakes: 1,
         header_timeout_seconds: 2,

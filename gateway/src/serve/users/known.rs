@@ -1,7 +1,8 @@
-//! `users.toml` in the data directory: under which ids the users of the last start own their buckets.
+//! `users.toml` in the data directory: the owner IDs of the users that were configured at the last
+//! start.
 //!
-//! It holds no secrets. Without it, or with a damaged one, the server starts all the same, and does not notice when a user
-//! loses buckets.
+//! It contains no secrets. If it is missing or damaged, the server still starts, but cannot detect
+//! that a user would lose buckets.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -47,7 +48,7 @@ pub fn read(path: &Path) -> io::Result<All> {
     };
     Ok(toml::from_slice(&text).unwrap_or_else(|cause| {
         let (path, cause) = (path.display(), cause.message());
-        tracing::warn!(%path, cause, "the list of earlier users is damaged, and is written again");
+        tracing::warn!(%path, cause, "the list of earlier users is damaged and will be rewritten");
         All::new()
     }))
 }

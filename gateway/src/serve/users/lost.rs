@@ -1,22 +1,22 @@
-//! Decides whether a changed list of users would take buckets away from one of them.
+//! Decides whether a changed list of users would make one of them lose buckets.
 //!
-//! A user that is removed leaves its buckets to root. But if another one appears at the same time, it may be the same person
-//! with a new key, and only the config's author knows.
+//! A removed user's buckets are left to root. But if another user is added at the same time, it may
+//! be the same person with a new key, and only the author of the configuration knows.
 
 use super::known::{All, Known};
 use crate::config::User;
 
-/// Buckets that no user of the config can reach.
+/// Buckets that no configured user can access.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lost {
-    /// Of their owner, at an earlier start.
+    /// The owner's access key at an earlier start.
     pub access_key: String,
     pub known: Known,
     pub buckets: Vec<String>,
 }
 
 impl Lost {
-    /// The first names.
+    /// The first few bucket names.
     pub fn buckets(&self) -> String {
         const SHOWN: usize = 3;
         let names = self.buckets.iter().take(SHOWN).map(String::as_str);
@@ -28,7 +28,7 @@ impl Lost {
         }
     }
 
-    /// The lines that give them back.
+    /// The configuration lines that restore access to the buckets.
     fn lines(&self) -> String {
         let Known { id, tenant } = &self.known;
         match id == tenant {
@@ -38,7 +38,7 @@ impl Lost {
     }
 }
 
-/// The error names a user by number, from 1.
+/// The error identifies a user by position, starting at 1.
 pub fn check(users: &[User], known: &All, lost: &[Lost]) -> Result<(), (usize, String)> {
     for lost in lost {
         for (number, user) in (1..).zip(users) {
@@ -47,7 +47,7 @@ pub fn check(users: &[User], known: &All, lost: &[Lost]) -> Result<(), (usize, S
                 return Err((
                     number,
                     format!(
-                        "with another canonical-id or tenant than before it would lose {owns}; write {lines} into its block"
+                        "changing its canonical-id or tenant would make it lose {owns}; add {lines} to its block"
                     ),
                 ));
             }
@@ -57,9 +57,7 @@ pub fn check(users: &[User], known: &All, lost: &[Lost]) -> Result<(), (usize, S
                 return Err((
                     number,
                     format!(
-                        "its access-key {new} is new, and {gone}, which is gone, owns {owns}. If this is the same user, write \
-                         {lines} into its block, and it keeps them. If it is another one, give it an id of its own: \
-                         canonical-id = \"{new}\""
+                        "its access-key {new} is new, and the removed key {gone} owns {owns}. If this is the same user, add {lines} to its block to keep them. If it is a different user, give it its own ID: canonical-id = \"{new}\""
                     ),
                 ));
             }
@@ -93,9 +91,9 @@ mod tests {
         }
     }
 
-    /// The way out that the message names is one.
+    /// The fixes that the message suggests work.
     #[test]
-    fn a_new_key_keeps_the_buckets_or_is_refused() {
+    fn new_key_keeps_the_buckets_or_is_rejected() {
         let old = user("OLD");
         let bob = user("BOB");
         let known = [&old, &bob].map(|user| (user.access_key.clone(), Known::of(user)));
@@ -126,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn another_id_or_tenant_does_not_take_buckets_away() {
+    fn changed_id_or_tenant_cannot_orphan_buckets() {
         let before = User {
             tenant: Some("media".to_owned()),
             ..user("ALICE")

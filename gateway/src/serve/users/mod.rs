@@ -1,9 +1,10 @@
-//! The `[[users]]` of the config while the server runs: their keys, and the buckets that are theirs.
+//! The configured `[[users]]` at runtime: their keys and the buckets they own.
 //!
-//! A bucket belongs to a user's id in a tenant, and both are made from the access key if the config does not name them. A
-//! new access key would therefore lose the buckets. `known` remembers who there was, and `lost` refuses such a change.
+//! A bucket belongs to a user ID in a tenant. Both are derived from the access key unless the
+//! configuration sets them, so a new access key would lose the buckets. `known` records the earlier
+//! users, and `lost` rejects such a change.
 //!
-//! Always true: of a refused set of users nothing takes effect.
+//! Always true: if a set of users is rejected, none of it takes effect.
 
 pub mod known;
 pub mod lost;
@@ -23,9 +24,9 @@ use lost::Lost;
 pub enum UsersError {
     #[error(transparent)]
     Config(#[from] ConfigError),
-    #[error("the store does not answer: {0}")]
+    #[error("the store is not responding: {0}")]
     Store(#[from] KvError),
-    #[error("cannot keep {path}: {cause}")]
+    #[error("cannot read or write {path}: {cause}")]
     Io {
         path: PathBuf,
         #[source]
@@ -36,7 +37,8 @@ pub enum UsersError {
 pub struct Users {
     kv: Kv,
     operations: OpContext,
-    /// Where earlier users are remembered. A gateway remembers none: the nodes notice who would lose buckets.
+    /// Where earlier users are recorded. A gateway records none, because the nodes detect users who
+    /// would lose buckets.
     data_dir: Option<PathBuf>,
     /// Root's access key.
     root: String,
@@ -55,7 +57,7 @@ impl Users {
         }
     }
 
-    /// Lets these users in, and nobody who was there before.
+    /// Replaces the current users with these.
     pub async fn replace(&mut self, config: &Config) -> Result<(), UsersError> {
         check::users(config, Some(&self.root))?;
         let users = &config.users;
@@ -74,11 +76,11 @@ impl Users {
         for lost in &lost {
             let (key, buckets) = (&lost.access_key, lost.buckets());
             tracing::warn!(
-                "{key} is not among the users any more, and owns {buckets}; root can still use them"
+                "{key} is no longer a configured user but owns {buckets}; root can still use them"
             );
         }
 
-        // All is looked up before any key is put into use: of a set that fails, nothing takes effect.
+        // Do all lookups before activating any key, so that a failure changes nothing.
         let mut principals = Vec::with_capacity(users.len());
         for user in users {
             let tenant = self.kv.ensure_tenant(&user.tenant_name()).await?;
@@ -100,7 +102,7 @@ impl Users {
         }
         self.keys = now;
 
-        // Those who still own something are remembered.
+        // Keep the removed users that still own buckets.
         known.retain(|key, _| lost.iter().any(|lost| lost.access_key == *key));
         known.extend(
             users
@@ -113,7 +115,7 @@ impl Users {
         }
     }
 
-    /// Buckets of earlier users that none of these can reach.
+    /// Buckets of earlier users that none of `users` can access.
     async fn lost(&self, users: &[User], known: &known::All) -> Result<Vec<Lost>, KvError> {
         let mut all = Vec::new();
         let is_there = |known: &Known| users.iter().any(|user| Known::of(user) == *known);

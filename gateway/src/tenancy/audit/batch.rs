@@ -1,12 +1,12 @@
-//! The objects of the trail: the records of about a second of one node.
+//! The objects of the audit trail. Each holds about one second of one node's records.
 //!
 //! ```text
-//!   key       TIME-NODE         13 digits (ms since 1970, of its beginning), and the node in hexadecimal
+//!   key       TIME-NODE         13 digits (ms since 1970, of its start), and the node in hexadecimal
 //!   content   {"format":1,"sequence":7,"previous":"SHA-256 of the object before","records":12} \n  zstd(lines of JSON)
 //! ```
 //! Always true:
-//! * keys sort by time, and a node never writes two objects of one time;
-//! * sequence numbers of a node rise by one, beginning with 1.
+//! * keys sort by time, and a node never writes two objects with the same time;
+//! * a node's sequence numbers start at 1 and increase by one.
 
 use std::io::Read;
 
@@ -18,7 +18,7 @@ use crate::object::etag::hex;
 
 const FORMAT: u32 = 1;
 const LEVEL: i32 = 1;
-/// A journal has much less.
+/// A journal file is much smaller than this.
 const MAX_TEXT_BYTES: u64 = 64 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -37,7 +37,7 @@ impl Name {
         Name { at_ms, node: 0 }.key()
     }
 
-    /// `None`: the object is none of these.
+    /// `None` if the key is not that of a batch.
     pub fn parse(key: &[u8]) -> Option<Name> {
         let (at, node) = std::str::from_utf8(key).ok()?.split_once('-')?;
         Some(Name {
@@ -47,7 +47,7 @@ impl Name {
     }
 }
 
-/// What the next object of a node continues.
+/// The chain position that a node's next object links to.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Link {
     pub sequence: u64,
@@ -86,7 +86,7 @@ impl Packed {
         self.bytes.len()
     }
 
-    /// The object, and what the next one continues.
+    /// Returns the object, and the link for the next one.
     pub fn seal(&self, after: &Link) -> (Bytes, Link) {
         let head = Head {
             format: FORMAT,
@@ -109,7 +109,7 @@ fn hash(object: &[u8]) -> String {
     hex(&Sha256::digest(object))
 }
 
-/// An object, without its lines.
+/// Reads an object's header and link, without its lines.
 pub fn open(object: &[u8]) -> Result<(Head, Link), Unreadable> {
     let (head, _) = split(object)?;
     let link = Link {
@@ -132,12 +132,12 @@ pub fn lines(object: &[u8]) -> Result<String, Unreadable> {
 
 fn split(object: &[u8]) -> Result<(Head, &[u8]), Unreadable> {
     let end = object.iter().position(|byte| *byte == b'\n');
-    let end = end.ok_or_else(|| Unreadable("it has no head".to_owned()))?;
+    let end = end.ok_or_else(|| Unreadable("it has no header".to_owned()))?;
     let head: Head =
         serde_json::from_slice(&object[..end]).map_err(|cause| Unreadable(cause.to_string()))?;
     if head.format != FORMAT {
         let why = format!(
-            "its format is {}, and this minikv knows {FORMAT}",
+            "its format is {}, but this minikv supports {FORMAT}",
             head.format
         );
         return Err(Unreadable(why));
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_written_is_read_again_and_names_what_was_before() {
+    fn batch_round_trips_and_links_to_its_predecessor() {
         let text = "{\"a\":1}\n{\"a\":2}\n";
         let packed = Packed::new(text.as_bytes()).unwrap();
         let (first, link) = packed.seal(&Link::default());
@@ -178,9 +178,9 @@ mod tests {
         assert_eq!(Name::parse(b"begins-1"), None);
     }
 
-    /// The format is final.
+    /// The format must not change.
     #[test]
-    fn an_object_of_the_first_format_stays_readable() {
+    fn format_1_object_stays_readable() {
         let head = b"{\"format\":1,\"sequence\":7,\"previous\":\"00\",\"records\":1}\n";
         let packed = zstd::encode_all(&b"{}\n"[..], 1).unwrap();
         let object = [&head[..], &packed].concat();

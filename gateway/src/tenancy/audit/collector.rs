@@ -1,4 +1,4 @@
-//! Writes out what requests have left in memory, and closes a batch each second.
+//! Serializes the records that requests have queued in memory, and closes a batch every second.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,11 +12,11 @@ use super::journal::Journal;
 use super::record::Lines;
 use super::writer::Batch;
 
-/// A process that is killed loses the records of this time.
+/// A killed process loses the records of up to this interval.
 const TICK: Duration = Duration::from_millis(100);
-/// Ticks of a batch.
+/// Ticks per batch.
 const TICKS: u32 = 10;
-/// Length of the text at which a batch is closed early. Compressed, it mostly travels in one entry of the log.
+/// Text length at which a batch is closed early. Once compressed, it usually fits in one log entry.
 const MAX_TEXT: usize = 256 << 10;
 
 pub async fn run(audit: Audit, journal: Arc<Journal>) {
@@ -66,7 +66,7 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
                 journal.remove(at_ms);
                 if !is_losing {
                     tracing::warn!(
-                        "the store does not take the audit trail; records are dropped until it does"
+                        "cannot write the audit trail to the store; records are dropped until writes succeed"
                     );
                 }
             }
@@ -76,7 +76,7 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
             }
         }
         inner.is_closed.notify_one();
-        // What came after the last look at it has notified nobody.
+        // Records that arrived after the last check did not trigger a notification.
         if is_last || !inner.waiting.lock().is_empty() {
             inner.came.notify_one();
         }

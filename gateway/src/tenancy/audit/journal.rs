@@ -1,9 +1,10 @@
-//! Records that are not in the store yet, in small files of the data directory: `audit/TIME.jsonl`.
+//! Keeps records that are not in the store yet in small files in the data directory:
+//! `audit/TIME.jsonl`.
 //!
-//! A process that is killed loses none of them: the next start writes them into the store. They are not fsynced, so a power cut
-//! takes what the store did not have.
+//! A killed process loses none of them, because the next start writes them to the store. The files
+//! are not fsynced, so a power loss loses the records that the store did not have.
 //!
-//! Always true: a file that cannot be written delays nothing. Its records are in memory, too.
+//! Always true: a file that cannot be written delays nothing. Its records are also in memory.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -18,11 +19,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 pub struct Journal {
     dir: Option<PathBuf>,
-    /// The log says it once.
+    /// Ensures that a failure is logged only once.
     is_failing: AtomicBool,
 }
 
-/// What an earlier process has left.
+/// A journal file left by an earlier process.
 pub struct Leftover {
     pub at_ms: u64,
     pub text: Vec<u8>,
@@ -51,7 +52,7 @@ impl Journal {
         Some(self.dir.as_ref()?.join(format!("{at_ms:013}.jsonl")))
     }
 
-    /// Adds lines to the file of this time.
+    /// Appends lines to the file for `at_ms`.
     pub fn append(&self, file: &mut Option<File>, at_ms: u64, text: &[u8]) {
         let Some(path) = self.path(at_ms) else { return };
         let added = match file {
@@ -75,7 +76,7 @@ impl Journal {
         }
     }
 
-    /// Its records are in the store.
+    /// Removes a file whose records are in the store.
     pub fn remove(&self, at_ms: u64) {
         let Some(path) = self.path(at_ms) else { return };
         match std::fs::remove_file(&path) {
@@ -98,7 +99,7 @@ fn read(dir: &Path) -> io::Result<Vec<Leftover>> {
         let at_ms = name.and_then(|name| name.strip_suffix(".jsonl")?.parse().ok());
         let Some(at_ms) = at_ms else { continue };
         let mut text = std::fs::read(&path)?;
-        // The last line may have been cut off.
+        // The last line may be truncated.
         let end = text.iter().rposition(|byte| *byte == b'\n');
         text.truncate(end.map_or(0, |end| end + 1));
         left.push(Leftover { at_ms, text });
@@ -109,7 +110,7 @@ fn read(dir: &Path) -> io::Result<Vec<Leftover>> {
 
 fn warn(path: &Path, cause: &io::Error) {
     let path = path.display();
-    tracing::warn!(%path, %cause, "records of the audit trail that are not in the store yet would be lost if this process was killed");
+    tracing::warn!(%path, %cause, "cannot use the audit journal; records that are not in the store yet will be lost if this process is killed");
 }
 
 #[cfg(test)]
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_killed_process_leaves_its_whole_lines() {
+    fn killed_process_leaves_its_complete_lines() {
         let dir = tempfile::tempdir().unwrap();
         let (journal, left) = Journal::open(Some(dir.path()));
         assert!(left.is_empty());

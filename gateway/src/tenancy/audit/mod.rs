@@ -1,4 +1,4 @@
-//! The audit trail: who changed what, and who was refused.
+//! The audit trail: who changed what, and who was denied.
 //!
 //! ```text
 //!   request ends -> Audit::note   in memory; nothing is written out yet
@@ -6,11 +6,14 @@
 //!                -> writer        every second: one object (`batch`), into a bucket that clients cannot name
 //! ```
 //! Always true:
-//! * nothing here delays or fails a request: what has no room is counted, and the trail says how many records are missing;
-//! * an object names the hash of the one that the same node wrote before, so a cut is seen (`verify`);
-//! * no secret, signature or query of a URL is recorded.
+//! * nothing here delays or fails a request. Records that do not fit in the queue are counted, and
+//!   the trail states how many are missing;
+//! * each object contains the hash of the same node's previous object, so a gap is detected
+//!   (`verify`);
+//! * no secret, signature or URL query is recorded.
 //!
-//! Elsewhere: what a record says (`record`), reading them (`search`), how long they stay (`retention`).
+//! Elsewhere: the contents of a record (`record`), reading records (`search`), how long they are
+//! kept (`retention`).
 
 pub mod batch;
 mod collector;
@@ -40,17 +43,18 @@ use record::Lines;
 use retention::Keep;
 use writer::Closed;
 
-/// Where the trail lies. No request can name this bucket, and `ops::door` opens it to nobody.
+/// The bucket that stores the trail. No request can name it, and `ops::door` denies all access to
+/// it.
 pub const BUCKET: &str = ".minikv.audit";
-/// Owns that bucket, so that no tenant pays for it.
+/// Owns that bucket, so that it counts toward no tenant's usage.
 const TENANT: &str = ".minikv";
-/// Requests whose records wait to be written out, of 0.1 s.
+/// Maximum requests whose records can wait to be serialized within one 0.1 s tick.
 const MAX_WAITING: usize = 32_768;
 
-/// Writes the records of a request. Runs after its answer.
+/// Writes the records of a request. Runs after the response.
 type Telling = Box<dyn FnOnce(&mut Lines) + Send>;
 
-/// The trail, for those who add to it and those who read it. Cheap to clone.
+/// A handle for adding to and reading the trail. Cheap to clone.
 #[derive(Clone)]
 pub struct Audit {
     inner: Arc<Inner>,
@@ -58,11 +62,11 @@ pub struct Audit {
 
 struct Inner {
     store: Store,
-    /// As records and objects name it.
+    /// The node's ID in records and object keys.
     node: u64,
     waiting: Mutex<Vec<Telling>>,
     came: Notify,
-    /// What the collector has finished, oldest first.
+    /// Batches that the collector has closed, oldest first.
     closed: Mutex<Closed>,
     is_closed: Notify,
     stopping: AtomicBool,
@@ -71,7 +75,7 @@ struct Inner {
 }
 
 impl Audit {
-    /// `data_dir`: for what is not in the store yet. A gateway has none.
+    /// `data_dir` holds the records that are not in the store yet. A gateway has no data directory.
     pub fn start(store: Store, node: u64, data_dir: Option<&Path>, keep: Keep) -> Audit {
         let (journal, left) = Journal::open(data_dir);
         let audit = Audit {
@@ -88,14 +92,14 @@ impl Audit {
             }),
         };
         let journal = Arc::new(journal);
-        // On its own thread: it writes files.
+        // Runs on its own thread because it writes files.
         task::spawn_thread("audit", collector::run(audit.clone(), journal.clone()));
         task::spawn(writer::run(audit.clone(), journal));
         retention::start(audit.clone(), keep);
         audit
     }
 
-    /// Adds what `tell` writes, soon. It runs on another thread.
+    /// Queues `tell`, which soon runs on another thread and adds its records.
     pub fn note(&self, tell: impl FnOnce(&mut Lines) + Send + 'static) {
         let mut waiting = self.inner.waiting.lock();
         if waiting.len() >= MAX_WAITING {
@@ -113,17 +117,18 @@ impl Audit {
         self.inner.store.kv().now_ms()
     }
 
-    /// Records that are in the store, since the start.
+    /// Records written to the store since startup.
     pub fn written(&self) -> u64 {
         self.inner.written.load(Ordering::Relaxed)
     }
 
-    /// Records that had no room while the store did not take them.
+    /// Records dropped because the queue was full while the store was not accepting them.
     pub fn lost(&self) -> u64 {
         self.inner.lost.load(Ordering::Relaxed)
     }
 
-    /// Writes what is left, for at most this time. The journal keeps the rest for the next start.
+    /// Writes the remaining records, waiting at most `within`. The journal keeps the rest for the
+    /// next start.
     pub async fn stop(&self, within: Duration) {
         self.inner.stopping.store(true, Ordering::Release);
         self.inner.came.notify_one();
@@ -143,7 +148,7 @@ impl Audit {
     }
 }
 
-/// The bucket of the trail. It is made when it is first needed.
+/// The bucket of the trail, created on first use.
 pub async fn own_bucket(kv: &Kv) -> Result<Bucket, KvError> {
     if let Some(bucket) = kv.bucket(BUCKET).await? {
         return Ok(bucket);

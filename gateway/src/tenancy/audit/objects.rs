@@ -1,4 +1,4 @@
-//! The objects of the trail in the store: how they are written, read and found.
+//! Writes, reads and lists the trail's objects in the store.
 
 use bytes::Bytes;
 
@@ -39,7 +39,7 @@ pub async fn read(store: &Store, version: &Version) -> Result<Bytes, KvError> {
     content.collect().await
 }
 
-/// Objects of the bucket by key; empty at its end.
+/// A page of the bucket's objects in key order. Empty at the end of the bucket.
 pub async fn page(
     store: &Store,
     bucket: &Bucket,
@@ -59,17 +59,18 @@ pub async fn page(
     Ok(versions.collect())
 }
 
-/// The first step back.
+/// The length of the first step backward.
 const FIRST_STEP_MS: u64 = 60_000;
-/// Objects of a step, about. A step with more is made shorter, and after one with much fewer the next is longer.
+/// The approximate number of objects per step. A step with more is shortened, and a step with far
+/// fewer makes the next one longer.
 const STEP: usize = 4_000;
 
-/// The trail from its end. What is wanted is mostly new, and the trail may be years long.
+/// Reads the trail backward. Searches usually want recent records, and the trail may span years.
 pub struct Backwards<'a> {
     store: &'a Store,
     bucket: &'a Bucket,
     now_ms: u64,
-    /// Objects from this time on were given.
+    /// Objects at or after this time have been returned.
     to_ms: u64,
     step_ms: u64,
 }
@@ -80,18 +81,18 @@ impl<'a> Backwards<'a> {
             store,
             bucket,
             now_ms,
-            // A clock that was wrong has left objects of the future.
+            // An incorrect clock may have left objects dated in the future.
             to_ms: u64::MAX,
             step_ms: FIRST_STEP_MS,
         }
     }
 
-    /// Whether every object of this time or a later one was given.
+    /// Whether every object at or after this time has been returned.
     pub fn has_given(&self, at_ms: u64) -> bool {
         self.to_ms <= at_ms
     }
 
-    /// The objects before those that were given last, oldest first. `None`: there are no older ones.
+    /// The objects before those returned last, oldest first. `None` if there are no older ones.
     pub async fn next(&mut self) -> Result<Option<Vec<Version>>, KvError> {
         while self.to_ms > 0 {
             let from_ms = self.to_ms.min(self.now_ms).saturating_sub(self.step_ms);

@@ -1,6 +1,8 @@
-//! What a record says: a line of JSON with the field names of AWS CloudTrail, so that tools that read those logs read these.
+//! An audit record: one line of JSON with AWS CloudTrail's field names, so that CloudTrail tools
+//! can read it.
 //!
-//! Always true: a record is one line, whatever text the request had; texts of clients are cut to `MAX_TEXT`.
+//! Always true: a record is one line, whatever text the request contained. Client-supplied text is
+//! truncated to `MAX_TEXT`.
 
 use std::io::Write;
 use std::net::IpAddr;
@@ -14,9 +16,10 @@ use crate::auth::access_key::beginning;
 use crate::auth::principal::{Principal, Role, account_number};
 use crate::object::dates;
 
-/// Keys of objects have up to 1024 bytes.
+/// Object keys have up to 1024 bytes.
 const MAX_TEXT: usize = 1024;
-/// Refusals of unknown callers that one journal takes, so that nobody fills the trail without a key.
+/// Maximum denied requests from unknown callers per journal, so that callers without a key cannot
+/// fill the trail.
 const MAX_UNKNOWN: u32 = 100;
 
 #[derive(Clone, PartialEq, Debug)]
@@ -31,18 +34,19 @@ pub struct Record<'a> {
     pub user_agent: &'a str,
     pub user_identity: Identity,
     pub request_parameters: Parameters<'a>,
-    /// The tenant that it was done to. Its administrators see the record.
+    /// The affected tenant. Its administrators can see the record.
     pub recipient: Option<TenantId>,
-    /// The code of S3's error answer. None: it was done.
+    /// The S3 error code. `None` if the request succeeded.
     pub error_code: Option<&'a str>,
     pub request_id: &'a str,
     pub additional_event_data: Traffic,
 }
 
-/// Who it was, as JSON: most records have the same as the one before.
+/// The caller as pre-serialized JSON, because most records have the same caller as the previous
+/// one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
-    /// Whoever it was has not proven to have a key.
+    /// The caller has not proven that it has a key.
     is_unknown: bool,
     json: Arc<str>,
 }
@@ -67,7 +71,7 @@ struct UserIdentity<'a> {
     session_context: Option<SessionContext>,
 }
 
-/// Of a caller with temporary credentials.
+/// Describes a caller's temporary credentials.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct SessionContext {
@@ -81,7 +85,7 @@ struct SessionContext {
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct SessionIssuer {
-    /// From which the credentials were made.
+    /// The key from which the credentials were created.
     access_key_id: String,
 }
 
@@ -100,15 +104,15 @@ impl From<UserIdentity<'_>> for Identity {
     }
 }
 
-/// What it was done to.
+/// The target of the request.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Parameters<'a> {
     pub bucket_name: &'a str,
     pub key: &'a str,
     pub version_id: &'a str,
-    /// Of the admin port, without its query.
+    /// The path of an admin port request, without its query.
     pub path: &'a str,
-    /// How many things a record stands for that tells of missing ones.
+    /// For a record that reports missing records: how many are missing.
     pub count: Option<u64>,
     /// What an admin call affected.
     pub affected: Option<&'a Affected>,
@@ -128,7 +132,7 @@ pub struct Affected {
 }
 
 impl Affected {
-    /// The fields of `requestParameters` that hold it, and their labels in `minikv audit`.
+    /// The corresponding fields of `requestParameters`, and their labels in `minikv audit`.
     pub const FIELDS: [(&'static str, &'static str); 7] = [
         ("userName", "user"),
         ("accessKeyId", "key"),
@@ -162,7 +166,7 @@ impl Affected {
     }
 }
 
-/// Bytes of the bodies.
+/// Sizes of the request and response bodies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Traffic {
     pub received: u64,
@@ -171,7 +175,7 @@ pub struct Traffic {
 
 /// Whether an S3 operation of this name changes nothing.
 pub fn is_read(api: &str) -> bool {
-    // It makes credentials.
+    // It creates credentials.
     if api == "GetSessionToken" {
         return false;
     }
@@ -180,16 +184,17 @@ pub fn is_read(api: &str) -> bool {
 }
 
 impl Record<'_> {
-    /// As the trail would have it.
+    /// The record as it would appear in the trail.
     pub fn to_json(&self) -> Value {
         let mut lines = Lines::default();
         lines.add(self);
         serde_json::from_slice(lines.text()).unwrap_or_default()
     }
 
-    /// A line of JSON; what is empty is left out. `second`: the time without its milliseconds.
+    /// Writes one line of JSON, omitting empty fields. `second`: the time without its milliseconds.
     ///
-    /// By hand, because each change pays for it: serde's way took 15,000 instructions, 4 % of a PUT.
+    /// Serialized by hand because every write pays for it: serde takes 15,000 instructions, 4% of a
+    /// PUT.
     fn write(&self, out: &mut Vec<u8>, second: &str) {
         push(
             out,
@@ -287,7 +292,7 @@ impl Identity {
         identity.into()
     }
 
-    /// Whoever says to have a key, and did not prove it.
+    /// A caller that claimed to have a key but did not prove it.
     pub fn unproven(claimed_key: Option<&str>) -> Identity {
         let identity = UserIdentity {
             kind: "Unknown",
@@ -307,7 +312,7 @@ impl Identity {
     }
 }
 
-/// The beginning of a client's text.
+/// Truncates client-supplied text.
 pub fn cut(text: &str) -> &str {
     &text[..text.floor_char_boundary(MAX_TEXT)]
 }
@@ -319,14 +324,14 @@ pub struct Lines {
     records: u64,
     unknown: u32,
     left_out: u64,
-    /// Of the record before.
+    /// The caller of the previous record.
     caller: Option<(Arc<Principal>, Identity)>,
-    /// Of the record before: seconds since 1970, and `2026-12-24T10:00:00.`.
+    /// The time of the previous record: seconds since 1970, and `2026-12-24T10:00:00.`.
     second: Option<(u64, String)>,
 }
 
 impl Lines {
-    /// Who a verified caller is. `name` finds its display name.
+    /// The identity of a verified caller. `name` looks up its display name.
     pub fn identity(
         &mut self,
         caller: &Arc<Principal>,
@@ -360,7 +365,7 @@ impl Lines {
         self.records += 1;
     }
 
-    /// Says in the trail what is missing in it.
+    /// Adds a record that reports missing records.
     pub fn add_missing(&mut self, now_ms: u64, what: &'static str, count: u64) {
         if count == 0 {
             return;
@@ -385,7 +390,7 @@ impl Lines {
         self.add(&record);
     }
 
-    /// Refusals of unknown callers that were not added, since this was asked last.
+    /// The number of denied requests from unknown callers that were omitted since the last call.
     pub fn take_left_out(&mut self) -> u64 {
         std::mem::take(&mut self.left_out)
     }
@@ -399,7 +404,7 @@ impl Lines {
     }
 }
 
-/// Of CloudTrail's record format.
+/// The version of CloudTrail's record format.
 const VERSION: &str = "1.11";
 
 #[cfg(test)]
@@ -437,14 +442,14 @@ mod tests {
 
     /// Programs read these names.
     #[test]
-    fn a_record_has_the_names_of_cloudtrail() {
+    fn record_uses_cloudtrail_field_names() {
         let mut lines = Lines::default();
         lines.add(&record("a.jpg"));
         let text = std::str::from_utf8(lines.text()).unwrap();
         insta::assert_snapshot!(text.trim_end(), @r#"{"eventVersion":"1.11","eventTime":"2026-11-18T11:06:40.123Z","eventSource":"s3.amazonaws.com","eventName":"DeleteObject","readOnly":false,"sourceIPAddress":"10.0.0.7","userAgent":"aws-cli/2","userIdentity":{"type":"IAMUser","accessKeyId":"AKIDALICE"},"requestParameters":{"bucketName":"photos","key":"a.jpg"},"recipientAccountId":"000000000007","requestID":"00000000000000AB"}"#);
     }
 
-    /// Most records are of the caller and the second of the one before. What is remembered must not stay too long.
+    /// The caller and second of the previous record are cached. The cache must not go stale.
     #[test]
     fn each_record_has_its_own_caller_and_time() {
         let mut lines = Lines::default();
@@ -471,7 +476,7 @@ mod tests {
 
     /// A key with line breaks must not look like a second record.
     #[test]
-    fn text_of_clients_stays_in_its_field() {
+    fn client_text_stays_in_its_field() {
         let mut lines = Lines::default();
         let key = "a\n{\"eventName\":\"forged\"}\u{1b}[2J";
         lines.add(&record(key));
@@ -481,7 +486,7 @@ mod tests {
         assert_eq!(read["requestParameters"]["key"], key);
     }
 
-    /// Without a limit anybody could push the records of others out of a trail of limited size.
+    /// Without a limit, anonymous callers could push other records out of a size-limited trail.
     #[test]
     fn callers_without_a_key_cannot_fill_the_trail() {
         let mut lines = Lines::default();
@@ -498,9 +503,9 @@ mod tests {
         assert_eq!(lines.take_left_out(), 1_000 - u64::from(MAX_UNKNOWN));
     }
 
-    /// Somebody swapped access key and secret key.
+    /// The user swapped the access key and the secret key.
     #[test]
-    fn a_secret_in_the_wrong_field_is_not_recorded() {
+    fn secret_in_the_wrong_field_is_not_recorded() {
         let secret = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
         let header = HeaderValue::from_static("AWS wJalrXUtnFEMIK7MDENGbPxRfiCYEXAMPLEKEY:c2ln");
         let claimed = claimed_key(Some(&header), "").unwrap();
@@ -515,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_is_found_wherever_a_request_names_it() {
+    fn access_key_is_found_in_headers_and_queries() {
         let header = |text: &'static str| HeaderValue::from_static(text);
         let v4 = header(
             "AWS4-HMAC-SHA256 Credential=AK/20261224/us-east-1/s3/aws4_request, SignedHeaders=host, Signature=00",

@@ -1,7 +1,8 @@
-//! Removes the oldest objects of the trail: those that are too old, and as many as make it small enough.
+//! Removes the trail's oldest objects: those past the age limit, and as many more as the size limit
+//! requires.
 //!
-//! Always true: before objects of a node go, `begin-NODE` says where its chain begins from then on. It only moves forward,
-//! whichever node moves it.
+//! Always true: before a node's objects are removed, `begin-NODE` records the new start of its
+//! chain. It only moves forward, whichever node updates it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::store::{Bucket, Conditions, KvError, Refusal, Store, Version, Version
 const INTERVAL: Duration = Duration::from_secs(600);
 const DAY_MS: u64 = 86_400_000;
 
-/// How much of the trail stays.
+/// How much of the trail is kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Keep {
     pub days: u64,
@@ -30,7 +31,7 @@ pub(super) fn start(audit: Audit, keep: Keep) {
         let audit = audit.clone();
         async move {
             match tidy(&audit, keep).await {
-                // A refusal means that another node is doing the same work.
+                // A rejection means that another node is doing the same work.
                 Ok(())
                 | Err(KvError::Refused(Refusal::PreconditionFailed | Refusal::NoSuchKey)) => {
                     Ok(Progress::Idle)
@@ -69,7 +70,7 @@ pub(super) async fn tidy(audit: &Audit, keep: Keep) -> Result<(), KvError> {
         }
         for (node, version) in last {
             let object = match read(store, version).await {
-                // It leaves without a word in the chain, and `verify` tells.
+                // Remove it without updating the start of the chain. `verify` reports the gap.
                 Err(KvError::Damaged(_)) => continue,
                 object => object?,
             };
@@ -89,7 +90,7 @@ fn begin_key(node: u64) -> Bytes {
     Bytes::from(format!("begin-{node:x}"))
 }
 
-/// What the first object that a node still has continues.
+/// The link that a node's oldest remaining object continues from.
 pub(super) async fn begin(store: &Store, bucket: &Bucket, node: u64) -> Result<Link, KvError> {
     Ok(find_begin(store, bucket, node).await?.0)
 }

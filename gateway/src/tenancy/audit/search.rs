@@ -1,4 +1,4 @@
-//! Reads the trail: by time, so that an hour out of a year does not read the year.
+//! Searches the trail by time, so that finding one hour does not read a whole year.
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -17,16 +17,17 @@ use crate::store::{Bucket, KvError, Version};
 
 /// Objects that are read at a time.
 const AT_ONCE: usize = 16;
-/// Objects of one answer. With few hits, it has few records and says where to go on.
+/// Maximum objects read per response. With few matches, the response has few records and says where
+/// to continue.
 const MAX_OBJECTS: usize = 2_000;
-/// Records of one answer, about.
+/// Approximate maximum records per response.
 const MAX_RECORDS: usize = 1_000;
-/// Records that `last` gives at most: they are in memory together.
+/// Maximum value of `last`. All of these records are held in memory at once.
 pub const MAX_LAST: usize = 10_000;
-/// An object has the time of its beginning, and records of up to this much later.
+/// An object is named for its start time, and holds records up to this much later.
 const SPAN_MS: u64 = 10_000;
 
-/// Which records. Every text may end with `*`, which stands for anything.
+/// Filters for records. Any text may end with the wildcard `*`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Search {
@@ -37,7 +38,7 @@ pub struct Search {
     pub until: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bucket: Option<String>,
-    /// Of the object.
+    /// The object key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// A user's name, canonical id or access key.
@@ -52,14 +53,14 @@ pub struct Search {
     /// `ok`, `refused`, or a code such as `AccessDenied`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<String>,
-    /// The id that its answer had.
+    /// The request ID from the response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
-    /// Only the newest ones, this many.
+    /// Return only this many of the newest records.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = MAX_LAST))]
     pub last: Option<usize>,
-    /// `next` of the answer before.
+    /// `next` from the previous response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
 }
@@ -69,7 +70,7 @@ pub struct Search {
 #[schemars(rename = "AuditRecords")]
 pub struct Found {
     pub records: Vec<Value>,
-    /// More may follow: ask again with it as `after`.
+    /// If set, more records may follow. Repeat the request with this value as `after`.
     pub next: Option<String>,
 }
 
@@ -126,10 +127,10 @@ fn matches(wanted: &str, text: Option<&str>) -> bool {
     }
 }
 
-/// A record as the administrators of a tenant see it. `None`: it is not theirs.
+/// A record as a tenant's administrators see it. `None` if they may not see it.
 ///
-/// They see what was done to their tenant, by whomever, and what their users did to buckets elsewhere. Of strangers they learn the
-/// account, as in AWS, and not the name.
+/// They see all actions on their tenant, and their own users' actions on other tenants' buckets.
+/// For callers from other tenants they see the account but not the name, as in AWS.
 pub fn seen_by(account: &str, mut record: Value) -> Option<Value> {
     let is = |path, text: &str| record.pointer(path).and_then(Value::as_str) == Some(text);
     let by_own_user = is("/userIdentity/type", "IAMUser") && is("/userIdentity/accountId", account);
@@ -152,12 +153,12 @@ pub fn seen_by(account: &str, mut record: Value) -> Option<Value> {
 #[derive(Clone, Copy)]
 struct Sight<'a> {
     search: &'a Search,
-    /// Of the only tenant whose records are shown.
+    /// If set, only this tenant's records are shown.
     account: Option<&'a str>,
 }
 
 impl Sight<'_> {
-    /// What is not shown is not searched either.
+    /// Hidden fields are not searched either.
     fn shown(&self, record: Value) -> Option<Value> {
         let record = match self.account {
             Some(account) => seen_by(account, record)?,
@@ -168,7 +169,7 @@ impl Sight<'_> {
 }
 
 impl Audit {
-    /// `only`: what the administrators of this tenant see.
+    /// `only`: restricts the results to what this tenant's administrators may see.
     pub async fn search(&self, search: &Search, only: Option<TenantId>) -> Result<Found, KvError> {
         let account = only.map(account_number);
         let sight = Sight {
@@ -204,7 +205,7 @@ impl Audit {
         Ok(sorted(found))
     }
 
-    /// Looks back further and further, until there are enough.
+    /// Searches backward until there are enough records.
     async fn newest(
         &self,
         bucket: &Bucket,
@@ -245,7 +246,8 @@ impl Audit {
         let reads = objects.map(|version| async move {
             let object = match read(&self.inner.store, &version).await {
                 Ok(object) => object,
-                // It was too old, and is gone by now; `verify` tells of damage.
+                // The object has expired and been removed, or it is damaged, which `verify`
+                // reports.
                 Err(KvError::Refused(_) | KvError::Damaged(_)) => return Ok(Vec::new()),
                 Err(error) => return Err(error),
             };
@@ -272,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_search_finds_what_its_words_say() {
+    fn search_filters_match_the_expected_records() {
         let record = serde_json::json!({
             "eventTime": "2026-12-24T10:00:00.500Z", "eventName": "DeleteObject",
             "userIdentity": { "userName": "alice", "accessKeyId": "AK" },
@@ -298,9 +300,10 @@ mod tests {
         assert!(takes(|search| search.until = Some(1_800_000_000_000)));
     }
 
-    /// Two teams share a server, and a bucket. Each sees its own affairs, and of the other one the account at most.
+    /// Two teams share a server and a bucket. Each sees its own records, and at most the account of
+    /// the other team.
     #[test]
-    fn a_tenant_sees_what_was_done_to_it_and_by_it() {
+    fn tenant_sees_actions_on_it_and_by_it() {
         let record = |source: &str, account: &str, kind: &str, recipient: &str| {
             json!({
                 "eventSource": source, "recipientAccountId": recipient,

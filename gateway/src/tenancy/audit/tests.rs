@@ -1,4 +1,4 @@
-//! The trail in a real store: objects that somebody removed, and objects that were too old.
+//! Tests the trail in a real store, with objects that were removed or have expired.
 #![allow(clippy::unwrap_used)]
 
 use minikv_core::env::Env;
@@ -34,7 +34,7 @@ impl World {
         World { node, dir }
     }
 
-    /// A process that records one thing and ends: one object.
+    /// Simulates a process that adds one record and exits, which produces one object.
     async fn record(&self, what: &'static str) -> Audit {
         clock::sleep(Duration::from_millis(2)).await;
         let keep = Keep {
@@ -57,7 +57,7 @@ async fn objects(audit: &Audit) -> Vec<Version> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_object_of_the_trail_is_seen() {
+async fn removed_trail_object_is_detected() {
     let world = World::start().await;
     for what in ["one", "two", "three"] {
         world.record(what).await;
@@ -78,13 +78,13 @@ async fn a_removed_object_of_the_trail_is_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_records_go_and_the_rest_is_still_whole() {
+async fn retention_removes_old_records_and_keeps_the_chain_intact() {
     let world = World::start().await;
     for what in ["one", "two"] {
         world.record(what).await;
     }
     let audit = world.record("three").await;
-    // Room for the newest object only.
+    // Enough space for the newest object only.
     let bytes = objects(&audit).await[2].new.size;
     let keep = Keep { days: 1, bytes };
     retention::tidy(&audit, keep).await.unwrap();
@@ -110,14 +110,14 @@ async fn old_records_go_and_the_rest_is_still_whole() {
     assert_eq!(newest[0]["eventName"], "four");
 }
 
-/// A node was away for a year, and others have written meanwhile.
+/// A node was offline for a year while other nodes kept writing.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_continues_its_chain_however_old_its_end_is() {
+async fn node_continues_its_chain_however_old_its_last_object_is() {
     let world = World::start().await;
     let audit = world.record("one").await;
     let (store, anyway) = (&audit.inner.store, Conditions::default);
     let bucket = audit.bucket().await.unwrap().unwrap();
-    // What it wrote, as if that had been a year ago.
+    // Backdate the node's object by a year.
     let first = objects(&audit).await.remove(0);
     let own = objects::read(store, &first).await.unwrap();
     let now_ms = audit.now_ms();
@@ -157,9 +157,10 @@ async fn a_node_continues_its_chain_however_old_its_end_is() {
     assert!(verified.problems.is_empty(), "{:?}", verified.problems);
 }
 
-/// After a quiet year nothing is left of a node. A cut in what it writes then must be seen all the same.
+/// After an idle year, none of a node's objects remain. A gap in its later objects must still be
+/// detected.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_chain_goes_on_after_all_of_it_was_removed() {
+async fn chain_continues_after_all_its_objects_expired() {
     let world = World::start().await;
     world.record("one").await;
     let audit = world.record("two").await;
@@ -185,9 +186,10 @@ async fn a_chain_goes_on_after_all_of_it_was_removed() {
     assert_eq!(audit.verify().await.unwrap().problems.len(), 1);
 }
 
-/// A bit of the newest object has flipped on the disk of a single node. What happens later must still be recorded.
+/// A bit of the newest object has flipped on a single node's disk. Later events must still be
+/// recorded.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_end_does_not_end_the_trail() {
+async fn damaged_last_object_does_not_stop_the_trail() {
     let world = World::start().await;
     let audit = world.record("one").await;
     let bucket = audit.bucket().await.unwrap().unwrap();

@@ -1,6 +1,7 @@
-//! Reads the whole trail, and tells where something is missing or was changed.
+//! Reads the whole trail, and reports missing or modified objects.
 //!
-//! What it cannot see: the newest objects of a node that has written nothing since they went, and the whole chain of a gateway.
+//! It cannot detect the removal of a node's newest objects if the node has written nothing since,
+//! or the removal of a gateway's whole chain.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ use crate::store::KvError;
 
 /// Objects that are read at a time.
 const AT_ONCE: usize = 16;
-/// Problems that are told one by one.
+/// Maximum problems that are listed individually.
 const MAX_TOLD: usize = 100;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -26,11 +27,11 @@ const MAX_TOLD: usize = 100;
 pub struct Verified {
     pub records: u64,
     pub objects: u64,
-    /// Time of the oldest one.
+    /// The time of the oldest object.
     pub since: Option<String>,
-    /// What is missing or changed, in words.
+    /// Descriptions of the missing or modified objects.
     pub problems: Vec<String>,
-    /// Further ones that are not in the list.
+    /// The number of additional problems that are not listed.
     pub more_problems: u64,
 }
 
@@ -92,9 +93,9 @@ impl Audit {
     }
 }
 
-/// The objects of one node, as far as they were read.
+/// One node's objects, as far as they have been read.
 struct Chain {
-    /// Up to this one they may be removed, because they are old.
+    /// Objects up to this sequence number may have been removed by retention.
     begin: u64,
     last: Link,
 }
@@ -107,7 +108,7 @@ impl Chain {
         }
     }
 
-    /// What is wrong between the last object and this one.
+    /// Returns the problem between the previous object and this one, if any.
     fn check(&mut self, head: &Head, link: Link) -> Option<String> {
         if head.sequence <= self.begin {
             return None;
@@ -117,7 +118,7 @@ impl Chain {
             let missing = head.sequence - next;
             Some(format!("objects before it are missing: {missing}"))
         } else if head.sequence < next {
-            Some("it is there twice".to_owned())
+            Some("it is a duplicate".to_owned())
         } else if head.previous != self.last.hash {
             Some("the object before it was changed".to_owned())
         } else {
@@ -152,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_and_a_changed_object_are_seen() {
+    fn missing_and_modified_objects_are_detected() {
         let whole = objects(5);
         assert!(problems(&whole, Link::default()).is_empty());
         let mut cut = whole.clone();
@@ -166,9 +167,9 @@ mod tests {
         assert_eq!(problems(&changed, Link::default()), said);
     }
 
-    /// Old objects leave, and the chain begins later.
+    /// Retention removes old objects, and the chain then starts later.
     #[test]
-    fn what_retention_removes_is_not_missing() {
+    fn objects_removed_by_retention_are_not_reported_missing() {
         let whole = objects(5);
         let begin = whole[2].1.clone();
         for left in 0..=3 {

@@ -1,4 +1,4 @@
-//! Writes closed batches into the store, one after the other, each chained to the one before.
+//! Writes closed batches to the store sequentially, each chained to the previous one.
 //!
 //! Always true: a batch whose outcome is unknown is written again with the same bytes under the same key.
 
@@ -17,7 +17,8 @@ use super::retention::begin;
 use super::{Audit, own_bucket};
 use crate::store::{Bucket, Conditions, KvError, Store, Version, VersionSelector};
 
-/// Compressed bytes that wait while the store takes nothing: some hundred thousand records.
+/// Maximum compressed bytes queued while the store is not accepting writes: a few hundred thousand
+/// records.
 const MAX_BYTES: usize = 16 << 20;
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -48,7 +49,7 @@ impl From<Vec<Leftover>> for Closed {
 }
 
 impl Closed {
-    /// Gives the number of records back if there is no room.
+    /// If the queue is full, drops the batch and returns its number of records.
     pub fn push(&mut self, batch: Batch) -> Option<u64> {
         self.last_ms = self.last_ms.max(batch.at_ms);
         if self.bytes + batch.packed.size() > MAX_BYTES {
@@ -63,7 +64,7 @@ impl Closed {
         self.last_ms
     }
 
-    /// No further batch comes.
+    /// Marks that no more batches will arrive.
     pub fn end(&mut self) {
         self.has_ended = true;
     }
@@ -135,7 +136,7 @@ async fn write(audit: &Audit, chain: &mut Option<End>, batch: &Batch) -> Result<
     if let Some(last) = end.name
         && last >= name
     {
-        // The process before was killed after it had written this one.
+        // The previous process was killed after it wrote this batch.
         if store
             .version(&bucket, &name.key(), &VersionSelector::Current)
             .await?
@@ -158,7 +159,7 @@ async fn write(audit: &Audit, chain: &mut Option<End>, batch: &Batch) -> Result<
 
 /// Where the chain of a node ends.
 async fn find_end(store: &Store, bucket: &Bucket, node: u64, now_ms: u64) -> Result<End, KvError> {
-    // Each start of a gateway has a number of its own.
+    // Each start of a gateway has its own node ID.
     if NodeId(node).is_gateway() {
         return Ok(End::default());
     }
@@ -178,10 +179,10 @@ async fn find_end(store: &Store, bucket: &Bucket, node: u64, now_ms: u64) -> Res
                 Err(KvError::Damaged(_)) => {}
                 Err(error) => return Err(error),
             }
-            // The chain goes around a damaged object, and `verify` tells of it.
+            // The chain skips a damaged object, which `verify` reports.
         }
     }
-    // There is none, or all were removed because they were old.
+    // The node has no objects, or all of them have expired.
     let link = begin(store, bucket, node).await?;
     Ok(End { name, link })
 }

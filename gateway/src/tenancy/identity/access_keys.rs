@@ -1,6 +1,7 @@
-//! Access keys, made and changed.
+//! Creates and changes access keys.
 //!
-//! Always true: a secret is told once, to whoever made it, and no key lasts longer than the one, or the borrowed session, that made it.
+//! Always true: a secret is returned once, to the caller that created it. No key outlives the key
+//! or borrowed session that created it.
 
 use minikv_core::env::random;
 use minikv_core::kv::{IdentityChange, IdentityView, KvError};
@@ -20,34 +21,34 @@ const LONGEST_MS: u64 = 100 * 366 * 86_400_000;
 
 #[derive(Default)]
 pub struct NewKey<'a> {
-    /// None: it is drawn.
+    /// `None`: generated randomly.
     pub access_key: Option<&'a str>,
     pub secret_key: Option<SecretString>,
     pub expires_ms: Option<u64>,
-    /// What the key may do of what its user may.
+    /// Restricts the key to a subset of its user's permissions.
     pub policy: Option<&'a str>,
-    /// Of `policy`. By default AWS's, or that of the policy it replaces.
+    /// The dialect of `policy`. Defaults to AWS, or to that of the policy it replaces.
     pub policy_dialect: Option<Dialect>,
 }
 
-/// What is to change of a key. None: it stays.
+/// Changes to a key. A field that is `None` is left unchanged.
 #[derive(Default)]
 pub struct KeyChange<'a> {
     pub secret_key: Option<SecretString>,
     pub expires_ms: Option<u64>,
     pub policy: Option<&'a str>,
-    /// Of `policy`. By default AWS's, or that of the policy it replaces.
+    /// The dialect of `policy`. Defaults to AWS, or to that of the policy it replaces.
     pub policy_dialect: Option<Dialect>,
 }
 
-/// The only time that the secret is told.
+/// A new key. This is the only time its secret is returned.
 pub struct MadeKey {
     pub access_key: String,
     pub secret_key: SecretString,
 }
 
 impl Identities {
-    /// The time so many seconds from now, in ms since 1970.
+    /// The time `seconds` from now, in ms since 1970.
     pub fn in_seconds(&self, seconds: u64) -> u64 {
         let later = seconds.saturating_mul(1_000);
         self.kv.now_ms().saturating_add(later)
@@ -78,7 +79,7 @@ impl Identities {
             .expires_ms
             .is_some_and(|at| at <= now_ms || at > now_ms.saturating_add(LONGEST_MS))
         {
-            let words = "a key lasts at least a second and at most 100 years; without an end, it is good until it is deleted";
+            let words = "a key must be valid for at least a second and at most 100 years; without an expiry, it is valid until it is deleted";
             return Err(ChangeError::Invalid(words.to_owned()));
         }
         let (mut policy, mut policy_dialect) = (None, Dialect::Aws);
@@ -140,7 +141,7 @@ impl Identities {
         self.kv.change_identity(plan).await
     }
 
-    /// Gives a key another secret. The old one is refused from then on.
+    /// Replaces a key's secret. The old secret is rejected from then on.
     pub async fn rotate_key(
         &self,
         by: Rights<'_>,
@@ -179,7 +180,7 @@ impl Identities {
             if ends.is_some_and(|ends| key.expires_ms.is_none_or(|at| at > ends)) {
                 refuse!(
                     Denied,
-                    "your own access key or token ends before {access_key} does; use one that lasts as long"
+                    "your own access key or token expires before {access_key} does; use one that lasts at least as long"
                 );
             }
             key.secret = sealed.clone().unwrap_or(key.secret);
@@ -205,7 +206,7 @@ impl Identities {
 fn long_enough(secret: SecretString) -> Result<SecretString, ChangeError> {
     match secret.expose_secret().len() {
         0..8 => {
-            let words = "a secret key has at least 8 characters; without one, the server draws one";
+            let words = "a secret key must have at least 8 characters; omit it to have the server generate one";
             Err(ChangeError::Invalid(words.to_owned()))
         }
         _ => Ok(secret),
@@ -220,7 +221,7 @@ fn draw(alphabet: &[u8], len: usize) -> String {
     bytes.iter().map(letter).collect()
 }
 
-/// Without `-`: at the beginning of a secret, command lines would take it for an option.
+/// Omits `-`, because command lines would treat a secret that starts with it as an option.
 fn draw_secret() -> SecretString {
     const SECRET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._";
     draw(SECRET, 40).into()
@@ -228,6 +229,6 @@ fn draw_secret() -> SecretString {
 
 fn taken(access_key: &str) -> ChangeError {
     ChangeError::Exists(format!(
-        "there is an access key {access_key} already; choose another one"
+        "access key {access_key} already exists; choose another one"
     ))
 }

@@ -1,11 +1,11 @@
-//! How tenants, users, access keys and policies are changed: what the changes have in common.
+//! Shared logic for changing tenants, users, access keys and policies.
 //!
 //! ```text
-//!   read: the caller's reach, the user, its policies ── decide ── one entry, only while all that is still true
+//!   read: the caller's scope, the user, its policies ── decide ── one entry, only while all that is still true
 //! ```
 //! Always true:
-//! * each change is one entry. After a crash it is there or not;
-//! * a caller manages only users and policies whose rights it has itself (`rights`).
+//! * each change is a single entry, so it is atomic across a crash;
+//! * a caller can manage only users and policies whose permissions it has itself (`rights`).
 
 use minikv_core::ids::TenantId;
 use minikv_core::kv::{EngineError, IdentityChange, IdentityView, KvError, Tenant};
@@ -16,7 +16,7 @@ use super::{PolicyText, policy_text};
 use crate::auth::policy::{Dialect, Policy};
 use crate::tenancy::tenant::is_system;
 
-/// Why nothing was changed. The words say what to do.
+/// Why nothing was changed. The message says what to do.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ChangeError {
     #[error("{0}")]
@@ -52,7 +52,7 @@ pub enum Life {
 }
 
 impl Life {
-    /// What was done, in a word.
+    /// The action as a past participle, for messages.
     pub fn word(self) -> &'static str {
         match self {
             Life::Enable => "enabled",
@@ -62,7 +62,7 @@ impl Life {
     }
 }
 
-// ---- what the plans share ----
+// ---- helpers shared by the plans ----
 
 /// The tenant that a caller names, or its own.
 pub(super) fn tenant(
@@ -79,16 +79,16 @@ pub(super) fn tenant(
     };
     Ok(match found {
         Some(tenant) if by.reaches(tenant.id) => Ok(tenant),
-        // Whether there is such a tenant is not their business.
+        // Do not reveal whether the tenant exists.
         _ if !by.all_tenants => Err(only_own_tenant()),
         _ => Err(ChangeError::NotFound(format!(
-            "there is no tenant {}; minikv tenant ls shows all, minikv tenant create makes one",
+            "tenant {} does not exist; list tenants with minikv tenant ls, or create it with minikv tenant create",
             name.unwrap_or_default()
         ))),
     })
 }
 
-/// To whom a policy belongs: a tenant, or all.
+/// The scope of a policy: one tenant, or all tenants.
 pub(super) fn scope(
     view: &IdentityView<'_>,
     by: Rights<'_>,
@@ -100,7 +100,8 @@ pub(super) fn scope(
     }
 }
 
-/// A user whom the caller may manage: itself with a whole key, or one whose rights it has, too.
+/// A user that the caller may manage: itself, if its key is unrestricted, or a user whose
+/// permissions it also has.
 pub(super) fn managed_user(
     view: &IdentityView<'_>,
     by: Rights<'_>,
@@ -111,10 +112,10 @@ pub(super) fn managed_user(
         let (name, of) = (who.name, &tenant.name);
         let words = match who.tenant {
             None if by.all_tenants => format!(
-                "there is no user {name} in tenant {of}; minikv user ls shows those of all tenants, and --tenant NAME names another one"
+                "user {name} does not exist in tenant {of}; list the users of all tenants with minikv user ls, or select another tenant with --tenant NAME"
             ),
             _ => format!(
-                "there is no user {name} in tenant {of}; minikv user ls --tenant {of} shows all"
+                "user {name} does not exist in tenant {of}; list users with minikv user ls --tenant {of}"
             ),
         };
         return Ok(Err(ChangeError::NotFound(words)));
@@ -127,7 +128,7 @@ pub(super) fn managed_user(
     Ok(Ok((tenant, user)))
 }
 
-/// Whether it is the caller, with a key that may do all that the user may.
+/// Whether `user` is the caller, and the caller's key has all of the user's permissions.
 pub(super) fn is_own(by: Rights<'_>, user: &rows::User) -> bool {
     by.who.is_owner(&user.id) && by.is_whole()
 }
@@ -138,7 +139,7 @@ pub(super) fn managed_key(
     access_key: &str,
 ) -> Result<Result<rows::Key, ChangeError>, EngineError> {
     let none = || {
-        let words = format!("there is no access key {access_key}; minikv access-key ls shows all");
+        let words = format!("access key {access_key} does not exist; list keys with minikv access-key ls");
         Ok(Err(ChangeError::NotFound(words)))
     };
     let Some(key) = rows::key_of(view, access_key)? else {
@@ -160,7 +161,7 @@ pub(super) fn managed_key(
     }
 }
 
-/// Whether the caller may give the policy of this name to a user of this tenant.
+/// Whether the caller may attach the named policy to a user of this tenant.
 pub(super) fn may_pass_on(
     view: &IdentityView<'_>,
     by: Rights<'_>,
@@ -200,8 +201,7 @@ pub(super) fn dialect_for(
 pub(super) fn covers(by: Rights<'_>, name: &str, policy: &Policy) -> Result<(), ChangeError> {
     by.covers(policy).map_err(|action| {
         ChangeError::Denied(format!(
-            "the policy {name} is about {}, which your own policies do not allow everywhere and always: nobody passes on more than \
-             they have",
+            "the policy {name} covers {}, which your own policies do not allow unconditionally on all resources; you cannot grant more permissions than you have",
             action.name()
         ))
     })
@@ -212,25 +212,25 @@ pub(super) fn parse(text: &[u8], dialect: Dialect) -> Result<Policy, ChangeError
     parsed.map_err(|error| ChangeError::Invalid(error.to_string()))
 }
 
-// ---- refusals ----
+// ---- errors ----
 
 pub(super) fn only_own_tenant() -> ChangeError {
     ChangeError::Denied(
-        "you may manage your own tenant only: leave --tenant out, or use the key of an administrator of all tenants".to_owned(),
+        "you can manage only your own tenant; omit --tenant, or use the key of an administrator of all tenants".to_owned(),
     )
 }
 
-/// `what` with its article, and the fewest letters that its name has.
+/// `what`: the kind of thing, with its article. `least`: the minimum length of its name.
 pub(super) fn bad_name((what, least): (&str, usize), name: &str) -> ChangeError {
     let shown = &name[..name.floor_char_boundary(128)];
     let more = if shown.len() < name.len() { "…" } else { "" };
     ChangeError::Invalid(format!(
-        "`{shown}{more}` cannot be the name of {what}: write {least} to 128 letters, digits or any of `-_.@+`"
+        "`{shown}{more}` cannot be the name of {what}: use {least} to 128 letters, digits or any of `-_.@+`"
     ))
 }
 
 pub(super) fn no_policy(name: &str) -> ChangeError {
     ChangeError::NotFound(format!(
-        "there is no policy {name}; minikv policy ls shows all, minikv policy put {name} FILE makes it"
+        "policy {name} does not exist; list policies with minikv policy ls, or create it with minikv policy put {name} FILE"
     ))
 }

@@ -1,15 +1,15 @@
-//! On which day each access key was last used, whichever node it was used on.
+//! Tracks the day on which each access key was last used, across all nodes.
 //!
 //! ```text
-//!   a good signature          marks the key, in memory (`auth::access_key`)
+//!   a valid signature         marks the key, in memory (`auth::access_key`)
 //!   every minute              the marks become days; new ones go into one small object that all nodes share
 //!   minikv access-key ls      reads it
 //! ```
 //! Always true:
-//! * a request writes nothing for it, and neither does a server that nobody uses;
+//! * requests cause no writes for this, and an idle server writes nothing;
 //! * a day only moves forward, whichever node writes it.
 //!
-//! A process that is killed forgets the last minute.
+//! A killed process loses the last minute.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,25 +30,25 @@ use crate::tenancy::audit::{self, objects};
 const INTERVAL: Duration = Duration::from_secs(60);
 const DAY_MS: u64 = 86_400_000;
 
-/// Beside the audit trail, in the server's own bucket.
+/// Stored next to the audit trail, in the server's own bucket.
 const OBJECT: &[u8] = b"last-used";
 
 /// Access keys, each with a day: days since 1970.
 type Days = BTreeMap<String, u64>;
 
-/// See the head of this file. Cheap to clone.
+/// See the module documentation. Cheap to clone.
 #[derive(Clone)]
 pub struct LastUsed {
     store: Store,
     keys: Arc<KeyStore>,
-    /// What this node has seen and not written yet.
+    /// Uses that this node has seen but not yet written.
     pub(super) seen: Arc<Mutex<Days>>,
-    /// What this node has written. Days that are over are forgotten.
+    /// Uses that this node has written. Past days are dropped.
     written: Arc<Mutex<Days>>,
 }
 
 impl LastUsed {
-    /// Writes every minute what is new.
+    /// Starts a job that writes new uses every minute.
     pub fn start(store: Store, keys: Arc<KeyStore>) -> LastUsed {
         let last_used = LastUsed::new(store, keys);
         let writer = last_used.clone();
@@ -72,7 +72,7 @@ impl LastUsed {
         }
     }
 
-    /// Writes what is new. What cannot be written stays for the next time.
+    /// Writes new uses. If the write fails, they are kept for the next attempt.
     pub async fn write(&self) -> Result<(), KvError> {
         self.look();
         let new = self.seen.lock().clone();
@@ -121,7 +121,7 @@ impl LastUsed {
         let mut days = match self.read().await {
             Ok((days, _)) => days,
             Err(error) => {
-                tracing::debug!(%error, "the days on which access keys were used cannot be read");
+                tracing::debug!(%error, "cannot read the last-used dates of access keys");
                 Days::new()
             }
         };
@@ -147,7 +147,8 @@ impl LastUsed {
         }
     }
 
-    /// What all nodes have written, and the object's ETag. None: there is none yet.
+    /// The days that all nodes have written, and the object's ETag, which is `None` if the object
+    /// does not exist yet.
     async fn read(&self) -> Result<(Days, Option<String>), KvError> {
         let none = (Days::new(), None);
         let Some(bucket) = self.store.kv().bucket(audit::BUCKET).await? else {
@@ -158,7 +159,7 @@ impl LastUsed {
             return Ok(none);
         };
         let text = objects::read(&self.store, &version).await?;
-        // One that cannot be read is written anew.
+        // An unreadable object is rewritten.
         let days = serde_json::from_slice(&text).unwrap_or_default();
         Ok((days, Some(version.new.etag)))
     }

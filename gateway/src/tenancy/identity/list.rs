@@ -1,4 +1,4 @@
-//! Tenants, users, access keys and policies, as administrators see them. No secret is among it.
+//! Lists tenants, users, access keys and policies for administrators. No secrets are included.
 //!
 //! Always true: fields are added, and never renamed or removed.
 
@@ -33,13 +33,14 @@ pub struct TenantLine {
 pub struct UserLine {
     pub name: String,
     pub tenant: String,
-    /// Owner id in S3's answers.
+    /// The owner ID in S3 responses.
     pub canonical_id: String,
     pub enabled: bool,
     pub policies: Vec<String>,
     pub access_keys: usize,
     pub created: String,
-    /// Whether the caller may change it and its keys: nobody manages users that may do more.
+    /// Whether the caller may change the user and its keys. A caller cannot manage a user who has
+    /// more permissions.
     #[serde(default)]
     pub may_manage: bool,
 }
@@ -57,10 +58,10 @@ pub struct KeyLine {
     /// A day, such as `2026-12-24`. Absent: unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_used: Option<String>,
-    /// The policy that narrows it.
+    /// The policy that restricts the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// Of `policy`.
+    /// The dialect of `policy`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy_dialect: Option<Dialect>,
 }
@@ -69,19 +70,19 @@ pub struct KeyLine {
 #[schemars(rename = "Policy")]
 pub struct PolicyLine {
     pub name: String,
-    /// Absent: it is for all tenants.
+    /// Absent if the policy applies to all tenants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     pub built_in: bool,
-    /// What a built-in one allows.
+    /// For a built-in policy, a description of what it allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub about: Option<String>,
-    /// Whether the caller may give it to users, and take it away.
+    /// Whether the caller may attach it to users and detach it.
     #[serde(default)]
     pub may_give: bool,
     #[serde(default)]
     pub dialect: Dialect,
-    /// How its readings in the two dialects differ, if they do.
+    /// How the policy's meaning differs between the two dialects, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dialect_difference: Option<String>,
 }
@@ -89,7 +90,7 @@ pub struct PolicyLine {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PolicyDocument {
     pub name: String,
-    /// As it was put.
+    /// The text as it was submitted.
     pub policy: String,
 }
 
@@ -112,7 +113,7 @@ impl Names {
     }
 }
 
-/// The tenant whose things are listed. None: of all that the caller sees.
+/// The tenant to list. `None`: all tenants that the caller can see.
 fn only(view: &IdentityView<'_>, by: Rights<'_>, name: Option<&str>) -> Listed<Option<TenantId>> {
     Ok(match name {
         None if by.all_tenants => Ok(None),
@@ -128,7 +129,7 @@ impl Identities {
         self.kv.identities(look).await?
     }
 
-    /// By id.
+    /// Sorted by ID.
     pub async fn tenants(&self, by: Rights<'_>) -> Result<Vec<TenantLine>, ChangeError> {
         let look = |view: &IdentityView<'_>| -> Listed<Vec<TenantLine>> {
             let users = rows::users(view, None)?;
@@ -145,7 +146,7 @@ impl Identities {
         self.list(look).await
     }
 
-    /// By tenant and name.
+    /// Sorted by tenant and name.
     pub async fn users(
         &self,
         by: Rights<'_>,
@@ -187,7 +188,7 @@ impl Identities {
         self.list(look).await
     }
 
-    /// By access key. `user`: of this one only.
+    /// Sorted by access key. `user`: list only this user's keys.
     pub async fn access_keys(
         &self,
         by: Rights<'_>,
@@ -202,10 +203,10 @@ impl Identities {
                     .iter()
                     .any(|(of, user, _)| by.reaches(*of) && user == name)
             {
-                let words = format!("there is no user {name}; minikv user ls shows all");
+                let words = format!("user {name} does not exist; list users with minikv user ls");
                 return Ok(Err(ChangeError::NotFound(words)));
             }
-            // The rows of a deleted user's keys may still be there.
+            // The rows of a deleted user's keys may still exist.
             let lives = |key: &rows::Key| users.iter().any(|(_, _, user)| user.id == key.user_id);
             let keys = rows::keys(view)?.into_iter();
             let keys =
@@ -228,7 +229,7 @@ impl Identities {
         self.list(look).await
     }
 
-    /// The built-in ones first.
+    /// Built-in policies come first.
     pub async fn policies(
         &self,
         by: Rights<'_>,
@@ -250,7 +251,7 @@ impl Identities {
             let put = put
                 .filter(|(tenant, ..)| *tenant == ALL_TENANTS || of.is_none_or(|of| *tenant == of));
             let put = put.filter_map(|(tenant, name, row)| {
-                // One that cannot be read is listed, so that it can be found.
+                // An unreadable policy is still listed, so that it can be found.
                 let policy = parse(row.text.as_bytes(), row.dialect).ok();
                 let may_give = policy
                     .as_ref()
@@ -273,7 +274,7 @@ impl Identities {
         self.list(look).await
     }
 
-    /// The text of a policy, as a user of this tenant has it.
+    /// The text of a policy, as resolved for a user of this tenant.
     pub async fn policy(
         &self,
         by: Rights<'_>,

@@ -1,19 +1,20 @@
-//! Users, access keys and policies of the directory: who is asking, and may they still?
+//! Users, access keys and policies in the directory: identifies the caller, and checks that its key
+//! is still valid.
 //!
 //! ```text
-//!   verify     is the signature that of a key?         remembered, else read; one that fails is tried again with the key read anew
-//!   door       bucket and identity revision, in one read of group 0
-//!   confirm    does all that is known of the key still hold?        the same revision: yes, at once; another one: it is read anew
+//!   verify     does the signature match a key?         cached, else read; a failure is retried after rereading the key
+//!   authorize  bucket and identity revision, in one read of group 0
+//!   confirm    is the cached key still current?        same revision: yes; another revision: reread it
 //! ```
 //! Always true:
-//! * what a node remembers counts only at the revision at which it was read. So a revocation binds every request that begins after its
-//!   answer, on every node;
-//! * a request that was signed with a secret that has been replaced is refused;
-//! * a policy that cannot be read allows nothing, and neither do the others of its user.
+//! * a cached key is valid only at the revision at which it was read. A revocation therefore
+//!   applies, on every node, to every request that starts after the revocation's response;
+//! * a request signed with a replaced secret is rejected;
+//! * an unreadable policy allows nothing, and neither do its user's other policies.
 //!
-//! Elsewhere: how they are changed (`change`), and what a caller may pass on (`rights`).
+//! Elsewhere: changing them (`change`), and what a caller may grant (`rights`).
 
-/// The value, or the refusal as the outcome of a look at the directory.
+/// Unwraps the value, or returns the rejection as the outcome of a directory read.
 macro_rules! settled {
     ($result:expr) => {
         match $result {
@@ -23,7 +24,7 @@ macro_rules! settled {
     };
 }
 
-/// Leaves a plan with a refusal.
+/// Returns a rejection from a plan.
 macro_rules! refuse {
     ($kind:ident, $($words:tt)*) => {
         return Ok(Err($crate::tenancy::identity::change::ChangeError::$kind(format!($($words)*))))
@@ -64,7 +65,7 @@ use rows::ALL_TENANTS;
 /// The master keys, which may be replaced while the server runs.
 pub type SharedRing = Arc<RwLock<Arc<KeyRing>>>;
 
-/// Why a caller whose signature was good is refused.
+/// Why a caller with a valid signature is rejected.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum NotConfirmed {
     #[error("the access key {0} was revoked, has expired, or has a new secret")]
@@ -82,7 +83,7 @@ impl From<NotConfirmed> for AuthError {
     }
 }
 
-/// See the head of this file. Cheap to clone.
+/// See the module documentation. Cheap to clone.
 #[derive(Clone)]
 pub struct Identities {
     kv: Kv,
@@ -90,11 +91,11 @@ pub struct Identities {
     ring: SharedRing,
 }
 
-/// An access key with all that its rows say, from one view. Its policies are not parsed yet.
+/// An access key and its related rows, read from one view. Its policies are not parsed yet.
 struct Found {
     key: rows::Key,
     policies: Vec<(String, PolicyText)>,
-    /// The name of its tenant, if that has bucket names of its own.
+    /// The name of its tenant, if the tenant has its own bucket namespace.
     own_names: Option<String>,
     revision: u64,
 }
@@ -109,8 +110,9 @@ impl Identities {
         Identities { kv, keys, ring }
     }
 
-    /// Verifies a signature with `check`, which looks its key up in what it is given. A key that is not known, or with which the
-    /// signature fails, is read anew: it may have been made or rotated on another node. Temporary credentials are refused.
+    /// Verifies a signature with `check`, which looks up its key in the given `Keys`. If the key is
+    /// unknown or the signature fails, the key is reread, because it may have been created or
+    /// rotated on another node. Temporary credentials are rejected.
     pub fn verify<T>(
         &self,
         check: impl Fn(&dyn Keys) -> Result<T, AuthError>,
@@ -118,7 +120,8 @@ impl Identities {
         self.check_twice(check, false)
     }
 
-    /// As `verify`, where the door decides over all that the caller does: temporary credentials are good there.
+    /// Like `verify`, but accepts temporary credentials. For callers whose every action goes
+    /// through authorization.
     pub fn verify_with_sessions<T>(
         &self,
         check: impl Fn(&dyn Keys) -> Result<T, AuthError>,
@@ -175,7 +178,7 @@ impl Identities {
         }
     }
 
-    /// The key with this id: remembered, or read from group 0. `None`: there is none that may be used.
+    /// The key with this ID, from the cache or from group 0. `None` if no usable key exists.
     pub async fn find(&self, access_key: &str) -> Result<Option<Arc<AccessKey>>, KvError> {
         match self.keys.get(access_key) {
             Some(known) => Ok(Some(known)),
@@ -183,8 +186,8 @@ impl Identities {
         }
     }
 
-    /// Whether what is known of a caller is still true at an identity revision that was read after its signature was verified. Returns
-    /// what is true now.
+    /// Checks that a cached caller is still valid at an identity revision that was read after its
+    /// signature was verified. Returns the caller's current state.
     pub async fn confirm(
         &self,
         who: &Arc<Principal>,
@@ -225,7 +228,7 @@ impl Identities {
         expires_ms.is_some_and(|at| at <= self.kv.now_ms())
     }
 
-    /// Reads a key of the directory, and remembers it.
+    /// Reads a key from the directory and caches it.
     async fn read(&self, access_key: &str) -> Result<Option<Arc<AccessKey>>, KvError> {
         let found = self.kv.identities(|view| look_up(view, access_key)).await?;
         let Some(found) = found.filter(|found| !self.has_expired(found.key.expires_ms)) else {
@@ -240,7 +243,7 @@ impl Identities {
         Ok(Some(key))
     }
 
-    /// `known`: its secret need not be opened again if it is still the same.
+    /// `known`: the cached key. Its secret does not have to be decrypted again if it is unchanged.
     fn to_key(
         &self,
         access_key: &str,
@@ -282,7 +285,7 @@ impl Identities {
     }
 }
 
-/// `None`: the key, its user or its tenant is disabled or gone.
+/// `None` if the key, its user or its tenant is disabled or deleted.
 fn look_up(view: &IdentityView<'_>, access_key: &str) -> Result<Option<Found>, EngineError> {
     let revision = view.revision()?;
     let Some(key) = rows::key_of(view, access_key)?.filter(|key| key.enabled) else {
@@ -311,17 +314,19 @@ fn policies_of(
     user: &rows::User,
 ) -> Result<Vec<(String, PolicyText)>, EngineError> {
     let policies = user.policies.iter().map(|policy| {
-        // None is deleted while a user has it. It could deny something.
+        // A policy is never deleted while it is attached. A missing one cannot be skipped, because
+        // it could deny something.
         let text = policy_text(view, tenant, policy)?.ok_or_else(|| EngineError::Damaged {
             file: format!("the policy {policy}"),
-            what: format!("it is gone, and user {name} has it"),
+            what: format!("it is missing, but is attached to user {name}"),
         })?;
         Ok((policy.clone(), text))
     });
     policies.collect()
 }
 
-/// A policy by the name that a user of this tenant has it under: the tenant's own, else that of all tenants, else a built-in one.
+/// Resolves a policy name for a user of this tenant: a built-in policy, else the tenant's own, else
+/// one for all tenants.
 fn policy_text(
     view: &IdentityView<'_>,
     tenant: TenantId,
@@ -357,10 +362,10 @@ fn parse(name: &str, text: &str, dialect: Dialect) -> Result<Policy, String> {
     parsed.map_err(|error| format!("the policy {name} cannot be read: {error}"))
 }
 
-/// Notes which key a signature needs: of a session, that of its parent.
+/// Records which key a signature needs. For a session, that is its parent key.
 struct Noted<'a> {
     identities: &'a Identities,
-    /// Whether temporary credentials are good.
+    /// Whether temporary credentials are accepted.
     sessions: bool,
     asked: RefCell<Option<(String, Option<Arc<AccessKey>>)>>,
 }

@@ -12,7 +12,8 @@ impl Identities {
         Ok(tenant.map(|tenant| tenant.name))
     }
 
-    /// The user and tenant of an access key. `None` if the key does not exist or is outside the caller's reach.
+    /// The user and tenant of an access key. `None` if the key does not exist or is outside the
+    /// caller's scope.
     pub async fn key_owner(
         &self,
         by: Rights<'_>,

@@ -1,6 +1,6 @@
-//! Policies, made and given to users.
+//! Creates policies and attaches them to users.
 //!
-//! Always true: a policy that a user has is not deleted. It could deny something.
+//! Always true: an attached policy cannot be deleted, because it could deny something.
 
 use minikv_core::kv::{IdentityChange, IdentityView, KvError, POLICY_DIALECTS};
 
@@ -15,8 +15,8 @@ use crate::auth::policy::{Dialect, builtin};
 use crate::config::users::is_word;
 
 impl Identities {
-    /// The dialect of new policies that arrive through MinIO's admin API, unless the server is configured otherwise. A store from
-    /// before there were dialects keeps reading them as AWS does.
+    /// The dialect of new policies that arrive through MinIO's admin API, unless the server is
+    /// configured otherwise. A store created before dialects existed keeps using the AWS dialect.
     pub async fn dialect_of_minio_api(&self) -> Result<Dialect, KvError> {
         let is_new = self
             .kv
@@ -28,7 +28,8 @@ impl Identities {
         })
     }
 
-    /// Requires the cluster version with which every node reads this policy alike. An invalid policy is rejected later.
+    /// Requires the cluster version at which every node interprets this policy the same way. An
+    /// invalid policy is rejected later.
     pub(super) async fn require_version_for(
         &self,
         text: &[u8],
@@ -41,8 +42,8 @@ impl Identities {
         Ok(())
     }
 
-    /// Makes or replaces a policy. Without a tenant it belongs to all, if the caller may manage all. Without a dialect, a new policy
-    /// has AWS's.
+    /// Creates or replaces a policy. Without a tenant, it applies to all tenants if the caller may
+    /// manage all of them. Without a dialect, a new policy uses the AWS dialect.
     pub async fn put_policy(
         &self,
         by: Rights<'_>,
@@ -68,10 +69,10 @@ impl Identities {
             if let Some(old) = old {
                 settled!(covers_stored(by, name, &old));
             } else if of != ALL_TENANTS && rows::policy(view, ALL_TENANTS, name)?.is_some() {
-                // It would change what the users mean who have that one.
+                // It would shadow that policy for the users who have it attached.
                 refuse!(
                     Exists,
-                    "there is a policy {name} for all tenants; choose another name"
+                    "policy {name} already exists for all tenants; choose another name"
                 );
             }
             let row = rows::encode(&rows::PolicyRow {
@@ -109,8 +110,7 @@ impl Identities {
                 let tenant = tenant.unwrap_or_default();
                 refuse!(
                     InUse,
-                    "user {user} of tenant {tenant} has the policy {name}; take it away first: minikv policy detach {name} --user \
-                     {user} --tenant {tenant}"
+                    "user {user} of tenant {tenant} has the policy {name}; detach it first: minikv policy detach {name} --user {user} --tenant {tenant}"
                 );
             }
             let change = IdentityChange::Delete(rows::policy_key(of, name));
@@ -119,7 +119,7 @@ impl Identities {
         self.kv.change_identity(plan).await
     }
 
-    /// Gives a policy to a user, or takes it away.
+    /// Attaches a policy to a user, or detaches it.
     pub async fn attach_policy(
         &self,
         by: Rights<'_>,
@@ -130,7 +130,8 @@ impl Identities {
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let (tenant, mut user) = settled!(managed_user(view, by, who)?);
             let has = user.policies.iter().any(|name| name == policy);
-            // Also to take it away, and from oneself: it may be what holds somebody back.
+            // Also required to detach, even from oneself, because the policy may be what restricts
+            // the user.
             settled!(may_pass_on(view, by, tenant.id, policy)?);
             match (attach, has) {
                 (true, true) => return Ok(Ok((IdentityChange::Nothing, ()))),
@@ -152,6 +153,6 @@ impl Identities {
 
 fn built_in(name: &str) -> ChangeError {
     ChangeError::InUse(format!(
-        "{name} is built in and stays as it is; choose another name for a policy of your own"
+        "{name} is built in and cannot be changed; choose another name for your own policy"
     ))
 }

@@ -1,11 +1,12 @@
-//! What a caller may do with users, keys and policies, and what it may pass on.
+//! Which users, keys and policies a caller may manage, and which permissions it may grant.
 //!
 //! ```text
 //!   a policy may allow or deny   s3:GetObject, s3:PutObject ...        the caller must have each of them, always:
 //!                                                                    an Allow without conditions for everything, and no Deny
 //! ```
-//! Always true: nobody passes on more than they have, whether through a user, a key or a policy. What is not certain is refused: a
-//! caller that has an action only sometimes passes it on to nobody.
+//! Always true: a caller cannot grant more than it has, whether through a user, a key or a policy.
+//! Uncertain cases are rejected: a caller that has an action only conditionally cannot grant it at
+//! all.
 
 use minikv_core::ids::TenantId;
 
@@ -14,11 +15,11 @@ use crate::auth::member::Member;
 use crate::auth::policy::Policy;
 use crate::auth::principal::{Principal, Role};
 
-/// See the head of this file.
+/// See the module documentation.
 #[derive(Clone, Copy)]
 pub struct Rights<'a> {
     pub who: &'a Principal,
-    /// Whether it may manage other tenants than its own.
+    /// Whether the caller may manage tenants other than its own.
     pub all_tenants: bool,
 }
 
@@ -27,7 +28,8 @@ impl Rights<'_> {
         self.all_tenants || self.who.tenant == tenant
     }
 
-    /// Whether it may give this policy to somebody or take it away; if not, for the sake of which action.
+    /// Whether the caller may attach or detach this policy. If not, returns the action that it
+    /// lacks.
     pub fn covers(&self, policy: &Policy) -> Result<(), Action> {
         let mut mentioned = Action::ALL
             .iter()
@@ -47,7 +49,8 @@ impl Rights<'_> {
         }
     }
 
-    /// Whether its key may do all that its user may. Another key of the same user is then nothing new.
+    /// Whether the caller's key has all of its user's permissions. If so, another key for the same
+    /// user grants nothing new.
     pub fn is_whole(&self) -> bool {
         let member = self.who.member.as_ref();
         self.who.grants_until_ms().is_none()
@@ -151,9 +154,10 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever policies somebody has and passes on, whoever gets them may do nothing that the first one may not.
+        /// For any combination of policies, the recipient of a granted policy can do nothing that
+        /// the grantor cannot.
         #[test]
-        fn nobody_passes_on_more_than_they_have(
+        fn caller_cannot_grant_more_than_it_has(
             own in prop::collection::vec(policy(), 0..3),
             narrowed_by in prop::option::of(policy()),
             given in policy(),
@@ -182,9 +186,9 @@ mod tests {
         }
     }
 
-    /// Otherwise the test above would hold because nobody can pass on anything.
+    /// Without this, the test above would also pass if nothing could be granted at all.
     #[test]
-    fn tenant_admin_passes_on_roles_of_its_tenant_only() {
+    fn tenant_admin_grants_only_roles_within_its_tenant() {
         use crate::auth::policy::builtin;
         let policy = |name| Arc::new(builtin::find(name).unwrap().policy.clone());
         let boss = member(vec![policy("tenant-admin")], None);

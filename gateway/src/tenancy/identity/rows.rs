@@ -5,8 +5,8 @@
 //!   k ACCESS-KEY      access key
 //!   p TENANT NAME     policy
 //! ```
-//! Rows are JSON. Always true: a row with a field that this build does not know cannot be read, and whoever it is about is refused.
-//! The field could be a restriction.
+//! Rows are JSON. Always true: a row with a field that this build does not know is unreadable, and
+//! the caller it describes is rejected, because the field could be a restriction.
 
 use bytes::Bytes;
 use minikv_core::ids::TenantId;
@@ -17,13 +17,14 @@ use serde::{Deserialize, Serialize};
 use super::sealed::Sealed;
 use crate::auth::policy::Dialect;
 
-/// Policies of all tenants belong to it. No tenant has this id.
+/// Owns the policies that apply to all tenants. No real tenant has this ID.
 pub const ALL_TENANTS: TenantId = TenantId(0);
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct User {
-    /// Its canonical id, drawn when it was made: a user that is made again under the same name is another one.
+    /// The canonical ID, generated at creation. A user that is recreated under the same name is a
+    /// different user.
     pub id: String,
     pub enabled: bool,
     /// Names of policies: of the tenant, of all tenants, or built in.
@@ -36,20 +37,22 @@ pub struct User {
 pub struct Key {
     pub tenant: u64,
     pub user: String,
-    /// The user's canonical id. A key of a deleted user is dead, also when another one gets the name.
+    /// The user's canonical ID. A deleted user's key stays invalid even if a new user gets the same
+    /// name.
     pub user_id: String,
     pub secret: Sealed,
     pub enabled: bool,
     pub created_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_ms: Option<u64>,
-    /// The text of a policy that narrows what the key may do.
+    /// The text of a policy that restricts the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// Of `policy`. Another one than AWS's needs cluster version 7.
+    /// The dialect of `policy`. Any dialect other than AWS requires cluster version 7.
     #[serde(default, skip_serializing_if = "Dialect::is_aws")]
     pub policy_dialect: Dialect,
-    /// Its tenant has bucket names of its own. Builds that do not know them cannot read this row, and refuse the key.
+    /// Its tenant has its own bucket namespace. Builds without that feature cannot read this row,
+    /// and reject the key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub own_names: bool,
 }
@@ -59,7 +62,7 @@ pub struct Key {
 pub struct PolicyRow {
     pub text: String,
     pub changed_ms: u64,
-    /// Another one than AWS's needs cluster version 7.
+    /// Any dialect other than AWS requires cluster version 7.
     #[serde(default, skip_serializing_if = "Dialect::is_aws")]
     pub dialect: Dialect,
 }
@@ -84,11 +87,11 @@ pub fn access_key(access_key: &str) -> Bytes {
 
 pub fn encode(row: &impl Serialize) -> Bytes {
     serde_json::to_vec(row)
-        .expect("texts, numbers and lists of them are JSON")
+        .expect("strings, numbers and lists of them serialize to JSON")
         .into()
 }
 
-/// The row is not quoted in errors: it may hold what is nobody else's business.
+/// Errors do not quote the row, because it may contain confidential data.
 fn decode<T: DeserializeOwned>(what: &str, row: &[u8]) -> Result<T, EngineError> {
     serde_json::from_slice(row).map_err(|error| EngineError::Damaged {
         file: format!("the record of {what}"),
@@ -121,7 +124,7 @@ pub fn key_of(view: &IdentityView<'_>, id: &str) -> Result<Option<Key>, EngineEr
     get(view, &access_key(id), || format!("access key {id}"))
 }
 
-/// Of exactly this tenant.
+/// Looks only at this tenant's own policies.
 pub fn policy(
     view: &IdentityView<'_>,
     tenant: TenantId,

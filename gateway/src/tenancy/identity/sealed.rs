@@ -3,8 +3,8 @@
 //! ```text
 //!   master key of the ring ──wraps──> data key ──encrypts──> secret         both bound to the access key
 //! ```
-//! Always true: a secret that was sealed for one access key opens for no other. So whoever can write rows cannot give a key of their
-//! own the secret of another one.
+//! Always true: a secret that was sealed for one access key cannot be opened for another. An
+//! attacker who can write rows therefore cannot give their own key the secret of another key.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -19,29 +19,28 @@ use crate::object::encryption::keys::{DataKey, GuardKey, MasterKeyId, Wrapped};
 use crate::object::encryption::ring::KeyRing;
 use crate::object::etag::{hex, unhex};
 
-/// See the head of this file.
+/// See the module documentation.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Sealed {
     /// Id of the master key, in hexadecimal.
     master: String,
-    /// The data key, in base64. It is another one for every secret, so it also names the secret.
+    /// The data key, in base64. It is unique to each secret, so it also identifies the secret.
     key: String,
     /// The secret, in base64.
     secret: String,
 }
 
-/// Why a secret does not open.
+/// Why a secret cannot be decrypted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SealError {
     #[error(transparent)]
     Ring(#[from] EncryptionError),
     #[error(
-        "the key ring has no key {0}, with which the secret of access key {1} is encrypted: the setting `keyring` must name the same \
-         file on all nodes"
+        "the key ring has no key {0}, which encrypts the secret of access key {1}: the setting `keyring` must name the same file on all nodes"
     )]
     NoMaster(String, String),
-    #[error("the secret of access key {0} does not open")]
+    #[error("cannot decrypt the secret of access key {0}")]
     Damaged(String),
 }
 
@@ -81,7 +80,7 @@ impl Sealed {
         })
     }
 
-    /// Names the secret without telling anything of it.
+    /// Identifies the secret without revealing anything about it.
     pub fn id(&self) -> &str {
         &self.key
     }
@@ -117,9 +116,9 @@ mod tests {
         KeyRing::new("minikv", MasterKey::of_random(Zeroizing::new([fill; 32]))).unwrap()
     }
 
-    /// Whoever reads the disk learns no secret, and whoever writes rows cannot pass one on to a key of their own.
+    /// Reading the disk reveals no secret, and writing rows cannot move a secret to another key.
     #[test]
-    fn a_secret_opens_only_for_its_own_access_key_and_ring() {
+    fn secret_opens_only_with_its_own_access_key_and_ring() {
         let secret = SecretString::from("canary-secret");
         let sealed = Sealed::new("ALICE", &secret, &ring(1)).unwrap();
         let row = serde_json::to_string(&sealed).unwrap();
@@ -134,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_rotation_of_the_ring_secrets_still_open() {
+    fn secrets_still_open_after_ring_rotation() {
         let mut rotated = ring(1);
         let sealed = Sealed::new("ALICE", &SecretString::from("s"), &rotated).unwrap();
         let next = MasterKey::of_random(Zeroizing::new([2; 32]));

@@ -1,6 +1,7 @@
-//! Sessions: temporary credentials that are made from an access key.
+//! Sessions: temporary credentials derived from an access key.
 //!
-//! Always true: a session ends before whatever it was made with, and its policies bind all that are made with it.
+//! Always true: a session does not outlive the credentials that created it, and its policies apply
+//! to all sessions created from it.
 
 use std::sync::Arc;
 
@@ -14,11 +15,11 @@ use crate::auth::principal::Principal;
 use crate::auth::session::{self, Credentials, Session, TooLarge};
 
 pub struct NewSession {
-    /// How long it is wanted.
+    /// The requested lifetime.
     pub seconds: u64,
     /// `ROLE/NAME` of AssumeRole.
     pub role: Option<String>,
-    /// What it may do of what the caller may, if not all.
+    /// Restricts the session to a subset of the caller's permissions.
     pub policy: Option<Policy>,
 }
 
@@ -37,7 +38,7 @@ impl From<KvError> for SessionError {
 }
 
 impl Identities {
-    /// Makes a session for a caller that was confirmed just now.
+    /// Creates a session for a caller that has just been confirmed.
     pub async fn make_session(
         &self,
         who: &Principal,

@@ -1,6 +1,7 @@
-//! Somebody whom an administrator asks about, as a request of theirs would make them known.
+//! The user or key that an administrator queries, resolved as it would be for one of its own
+//! requests.
 //!
-//! Always true: only who may manage a user learns what it may do.
+//! Always true: only a caller that may manage a user can see that user's permissions.
 
 use std::sync::Arc;
 
@@ -16,26 +17,27 @@ use crate::tenancy::tenant::TenantSettings;
 
 pub struct Subject {
     pub who: Arc<Principal>,
-    /// As commands name the user: `--user alice --tenant acme`. Empty: it is none of the directory.
+    /// The user as command-line options: `--user alice --tenant acme`. Empty if the user is not in
+    /// the directory.
     pub named: String,
 }
 
-/// Or why no request of theirs is accepted.
+/// A subject, or the reason why all of its requests are rejected.
 pub type Known = Result<Subject, String>;
 
-/// What is read of a user, before its policies are parsed.
+/// A user's rows, before its policies are parsed.
 struct Read {
     tenant: TenantId,
     named: String,
     user: rows::User,
     policies: Vec<(String, PolicyText)>,
-    /// The name of its tenant, if that has bucket names of its own.
+    /// The name of its tenant, if the tenant has its own bucket namespace.
     own_names: Option<String>,
     revision: u64,
 }
 
 impl Identities {
-    /// A user with a key that is not narrowed.
+    /// A user, as if it had an unrestricted key.
     pub async fn subject(&self, by: Rights<'_>, who: UserRef<'_>) -> Result<Known, ChangeError> {
         let look = |view: &IdentityView<'_>| -> Result<Result<Read, ChangeError>, EngineError> {
             let (tenant, user) = settled!(managed_user(view, by, who)?);
@@ -72,13 +74,13 @@ impl Identities {
         }))
     }
 
-    /// The holder of an access key, with what that key may do.
+    /// The holder of an access key, with that key's permissions.
     pub async fn subject_with_key(
         &self,
         by: Rights<'_>,
         access_key: &str,
     ) -> Result<Known, ChangeError> {
-        // Of the config file, which root alone manages.
+        // A key from the config file, which only root manages.
         if let Some(key) = self.keys.get(access_key)
             && self.keys.is_fixed(access_key)
             && (by.who.role == Role::Root || *by.who.access_key == *access_key)
@@ -99,17 +101,17 @@ impl Identities {
         };
         let (key, is_user_enabled, named) = self.kv.identities(look).await??;
         let refused = match key {
-            _ if !is_user_enabled => "the user is disabled; minikv user enable lets it in again",
-            key if !key.enabled => "the key is disabled; minikv access-key enable lets it in again",
+            _ if !is_user_enabled => "the user is disabled; enable it with minikv user enable",
+            key if !key.enabled => "the key is disabled; enable it with minikv access-key enable",
             key if self.has_expired(key.expires_ms) => {
-                "the key has expired; minikv access-key create makes another one"
+                "the key has expired; create a new one with minikv access-key create"
             }
             _ => match self.read(access_key).await? {
                 Some(key) => {
                     let who = key.principal().clone();
                     return Ok(Ok(Subject { who, named }));
                 }
-                None => "the key was revoked at this moment",
+                None => "the key was just revoked",
             },
         };
         Ok(Err(refused.to_owned()))

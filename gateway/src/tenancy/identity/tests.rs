@@ -1,4 +1,4 @@
-//! Two gateways on one store, each with what it remembers.
+//! Two gateways on one store, each with its own cache.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -86,7 +86,8 @@ impl World {
     }
 }
 
-/// What a request does: its signature is verified, then it is confirmed at the revision that the door has read.
+/// Acts like a request: verifies the signature, then confirms the caller at the revision that
+/// authorization read.
 async fn enter(gateway: &Identities, key: &MadeKey) -> Result<Arc<Principal>, AuthError> {
     let sent = Signature::of(key.secret_key.expose_secret(), b"text");
     let check = |keys: &dyn Keys| {
@@ -102,7 +103,7 @@ async fn enter(gateway: &Identities, key: &MadeKey) -> Result<Arc<Principal>, Au
 }
 
 #[tokio::test]
-async fn other_gateway_remembers_nothing_beyond_a_change() {
+async fn change_invalidates_the_other_gateways_cache() {
     let world = World::start().await;
     let [here, there] = &world.gateways;
     let key = world.key().await;
@@ -129,14 +130,15 @@ async fn other_gateway_remembers_nothing_beyond_a_change() {
 }
 
 #[tokio::test]
-async fn rotated_secret_is_refused_and_the_new_one_works_on_every_gateway() {
+async fn rotation_replaces_the_secret_on_every_gateway() {
     let world = World::start().await;
     let [here, there] = &world.gateways;
     let old = world.key().await;
     for gateway in [here, there] {
         enter(gateway, &old).await.unwrap();
     }
-    // It was verified with the old secret before the rotation, and reaches the door after it.
+    // A request is verified with the old secret before the rotation, and reaches authorization
+    // after it.
     let verified = there.find(&old.access_key).await.unwrap().unwrap();
     let new = here.rotate_key(world.by(), &old.access_key).await.unwrap();
     let late = there.confirm_now(verified.principal()).await;
@@ -151,9 +153,9 @@ async fn rotated_secret_is_refused_and_the_new_one_works_on_every_gateway() {
     world.end().await;
 }
 
-/// Nothing is stored of a session, and yet every gateway knows it, and when it is over.
+/// A session is not stored, yet every gateway recognizes it and knows when it ends.
 #[tokio::test]
-async fn session_of_one_gateway_is_good_on_the_other_until_its_key_changes() {
+async fn session_is_valid_on_another_gateway_until_its_key_changes() {
     let world = World::start().await;
     let [here, there] = &world.gateways;
     let key = world.key().await;
@@ -174,7 +176,7 @@ async fn session_of_one_gateway_is_good_on_the_other_until_its_key_changes() {
     let elsewhere = there.verify(find).await;
     assert_eq!(elsewhere.unwrap_err(), AuthError::Token);
 
-    // What narrows a session stays when its user is read anew.
+    // A session's restrictions survive rereading its user.
     here.attach_policy(world.by(), ALICE, "writeonly", true)
         .await
         .unwrap();
@@ -190,9 +192,9 @@ async fn session_of_one_gateway_is_good_on_the_other_until_its_key_changes() {
     world.end().await;
 }
 
-/// Whoever writes the config file can always get in, and nobody takes that key over.
+/// Anyone who can edit the config file can always get access, and its keys cannot be taken over.
 #[tokio::test]
-async fn key_of_the_config_file_counts_before_one_of_the_directory() {
+async fn config_file_key_takes_precedence_over_a_directory_key() {
     let world = World::start().await;
     let [here, there] = &world.gateways;
     let new = |access_key| NewKey {
@@ -221,7 +223,7 @@ async fn key_of_the_config_file_counts_before_one_of_the_directory() {
     world.end().await;
 }
 
-/// Administrators find keys that nobody uses, whichever node they ask and whenever it was started.
+/// Administrators can find unused keys on any node, regardless of when it was started.
 #[tokio::test]
 async fn every_node_knows_on_which_day_a_key_was_last_used() {
     let world = World::start().await;
@@ -242,7 +244,7 @@ async fn every_node_knows_on_which_day_a_key_was_last_used() {
     assert_eq!(of_there.days().await, expected, "the node itself, at once");
     assert!(of_here.days().await.is_empty());
 
-    // A disabled key is not remembered any more, and its day is not lost.
+    // A disabled key is dropped from the cache, but its last-used day is kept.
     here.change_key(world.by(), &used.access_key, Life::Disable)
         .await
         .unwrap();
@@ -258,7 +260,7 @@ async fn every_node_knows_on_which_day_a_key_was_last_used() {
     enter(there, &used).await.unwrap();
     of_there.look();
     assert!(of_there.seen.lock().is_empty());
-    // Two nodes add to what the other wrote.
+    // Each node adds to what the other wrote.
     enter(here, &idle).await.unwrap();
     of_here.write().await.unwrap();
     assert_eq!(of_there.days().await.len(), 2);
@@ -266,7 +268,7 @@ async fn every_node_knows_on_which_day_a_key_was_last_used() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn existing_store_keeps_awss_dialect_after_its_upgrade() {
+async fn existing_store_keeps_the_aws_dialect_after_an_upgrade() {
     use minikv_core::kv::{ClusterVersion, POLICY_DIALECTS};
 
     for (created_with, expected) in [

@@ -1,7 +1,7 @@
-//! Tenants and users, made and changed.
+//! Creates and changes tenants and users.
 //!
-//! Always true: deleting a user ends its keys in the same entry. They name the user's id, which nobody gets again; their rows are
-//! removed later.
+//! Always true: deleting a user invalidates its keys in the same entry, because they refer to the
+//! user's ID, which is never reused. Their rows are removed later.
 
 use minikv_core::env::random;
 use minikv_core::ids::TenantId;
@@ -40,14 +40,14 @@ impl Identities {
         }
         if name == DEMO_TENANT {
             let words = format!(
-                "the tenant {name} belongs to the demo of the HTTP port; choose another name"
+                "the tenant {name} is reserved for the HTTP port's demo; choose another name"
             );
             return Err(ChangeError::Exists(words));
         }
         let made = self.kv.create_tenant(name, settings.encode()).await?;
         made.ok_or_else(|| {
             ChangeError::Exists(format!(
-                "there is a tenant {name} already; minikv tenant ls shows all"
+                "tenant {name} already exists; list tenants with minikv tenant ls"
             ))
         })
     }
@@ -59,7 +59,7 @@ impl Identities {
             }
             let tenant = settled!(tenant(view, by, Some(name))?);
             if tenant.id == DEFAULT_TENANT || name == DEMO_TENANT {
-                refuse!(InUse, "the tenant {name} is always there");
+                refuse!(InUse, "the tenant {name} is built in and cannot be deleted");
             }
             let users = rows::users(view, Some(tenant.id))?.len();
             let policies = rows::policies(view, Some(tenant.id))?.len();
@@ -84,7 +84,7 @@ impl Identities {
         }
         let mut id = [0; 32];
         random::fill(&mut id);
-        // Ids with many zeros in front are those of tenants.
+        // IDs with many leading zeros belong to tenants.
         id[0] |= 0x80;
         let (id, now_ms) = (hex(&id), self.kv.now_ms());
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
@@ -92,7 +92,7 @@ impl Identities {
             if rows::user(view, tenant.id, name)?.is_some() {
                 refuse!(
                     Exists,
-                    "there is a user {name} in tenant {} already; minikv user ls shows all",
+                    "user {name} already exists in tenant {}; list users with minikv user ls",
                     tenant.name
                 );
             }
@@ -129,7 +129,8 @@ impl Identities {
         };
         self.kv.change_identity(plan).await?;
         if life == Life::Delete {
-            // The keys are dead already. What is left of them now is removed with the next user.
+            // The keys are already invalid. Any rows left now are removed when the next user is
+            // deleted.
             if let Err(error) = self.remove_dead_keys().await {
                 tracing::debug!(%error, "keys of deleted users were not removed");
             }
