@@ -1,12 +1,15 @@
-//! One attempt to deliver the changes of a page: several at a time, those of a key one after the other.
+//! One attempt (a pass) to deliver a page of changes: keys in parallel, each key's changes in
+//! sequence.
 //!
 //! ```text
 //!   a1 b1 a2 c1 b2   ──>   a: a1 a2    b: b1 b2    c: c1        each queue is drained by one worker
 //! ```
 //! Always true:
-//! * a change is tried after all earlier ones of its key were taken;
-//! * a target that takes nothing is not asked for every change: the pass ends after as many failures as there are workers;
-//! * what failed comes last in the next pass, so that one change that is never taken holds up no other key of the page.
+//! * a change is attempted only after all earlier changes to its key were delivered;
+//! * a target that is down is not sent every change: the pass ends after as many failures as there
+//!   are workers;
+//! * failed queues go last in the next pass, so a change that always fails does not block other
+//!   keys in the page.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +18,7 @@ use minikv_core::kv::KeyChange;
 /// Changes of one key, oldest first.
 pub type Queue = VecDeque<KeyChange>;
 
-/// Sorts a page of the feed into queues. The key whose first change is oldest comes first.
+/// Groups a page of the feed into per-key queues, ordered by each key's oldest change.
 pub fn queues(changes: Vec<KeyChange>) -> VecDeque<Queue> {
     let mut places = BTreeMap::new();
     let mut queues: VecDeque<Queue> = VecDeque::new();
@@ -30,7 +33,7 @@ pub fn queues(changes: Vec<KeyChange>) -> VecDeque<Queue> {
     queues
 }
 
-/// When the oldest of them happened, in ms since 1970.
+/// The time of the oldest change, in ms since 1970.
 pub fn oldest(queues: &VecDeque<Queue>) -> Option<u64> {
     let first = queues.iter().filter_map(VecDeque::front);
     first.map(|change| change.time_ms).min()
@@ -40,7 +43,7 @@ pub fn oldest(queues: &VecDeque<Queue>) -> Option<u64> {
 pub struct Pass {
     waiting: VecDeque<Queue>,
     failed: VecDeque<Queue>,
-    /// After so many failures it ends.
+    /// The pass ends after this many failures.
     most_failures: usize,
     pub taken: u64,
     /// The last failure.
@@ -66,13 +69,13 @@ impl Pass {
         }
     }
 
-    /// The first change of this queue was not taken.
+    /// Records that the first change in this queue was not delivered.
     pub fn fail(&mut self, queue: Queue, error: String) {
         self.failed.push_back(queue);
         self.error = Some(error);
     }
 
-    /// For the next pass.
+    /// The remaining queues, for the next pass.
     pub fn rest(mut self) -> VecDeque<Queue> {
         self.waiting.append(&mut self.failed);
         self.waiting
@@ -121,15 +124,16 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_a_key_stay_in_their_order() {
+    fn changes_to_a_key_keep_their_order() {
         let queues = queues(changes("abacb"));
         assert_eq!(shown(&queues), ["a0a2", "b1b4", "c3"]);
         assert_eq!(oldest(&queues), Some(100));
     }
 
-    /// A receiver that is down gets one request of each worker, and one that refuses a single event gets all others.
+    /// A receiver that is down gets one request per worker, and one that rejects a single event
+    /// still gets all others.
     #[test]
-    fn a_pass_ends_when_nothing_is_taken_and_tries_the_rest_first_afterwards() {
+    fn failing_pass_ends_early_and_untried_keys_go_first_next_time() {
         let mut pass = Pass::new(queues(changes("abcd")), 2);
         for _ in 0..2 {
             let queue = pass.next().unwrap();

@@ -1,6 +1,7 @@
-//! How far a target has come: a row of group 0, so that any node can go on.
+//! A target's delivery position. It is a row in group 0, so any node can resume from it.
 //!
-//! Always true: everything before the token was taken, or was not asked for, or is counted as lost.
+//! Always true: every change before the token was delivered, matched no rule, or is counted as
+//! lost.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
@@ -16,19 +17,19 @@ pub struct Progress {
     pub told: Told,
 }
 
-/// What `minikv target ls` shows.
+/// The delivery status that `minikv target ls` shows.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Told {
-    /// Since when the oldest change waits that was not taken, in ms since 1970.
+    /// The time of the oldest undelivered change, in ms since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind_since_ms: Option<u64>,
-    /// Why it was not.
+    /// Why delivery is failing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// How often it was away for so long that changes were gone.
+    /// How many times the target was offline for so long that changes were lost.
     #[serde(default)]
     pub gaps: u64,
-    /// The last time.
+    /// The time of the most recent gap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gap_ms: Option<u64>,
 }
@@ -49,7 +50,7 @@ impl Progress {
         serde_json::to_vec(&row).unwrap_or_default().into()
     }
 
-    /// `None`: it cannot be read.
+    /// Returns `None` if the row cannot be decoded.
     pub fn decode(row: &[u8]) -> Option<Progress> {
         let row: Row = serde_json::from_slice(row).ok()?;
         let token = BASE64URL.decode(row.token).ok()?;
@@ -60,7 +61,7 @@ impl Progress {
     }
 }
 
-/// With the revision for the next write.
+/// Returns the progress and the revision to use for the next write.
 pub async fn read(kv: &Kv, target: &str) -> Result<(Option<Progress>, u64), KvError> {
     let row = kv.shared_row(TABLE, target.as_bytes()).await?;
     Ok(row.map_or((None, 0), |row| {
@@ -68,7 +69,8 @@ pub async fn read(kv: &Kv, target: &str) -> Result<(Option<Progress>, u64), KvEr
     }))
 }
 
-/// Of all targets that have one. Those of replication have a `/` in their names, and are looked after by it.
+/// Returns the progress of all targets. Rows with a `/` in their name belong to replication and are
+/// excluded.
 pub async fn all(kv: &Kv) -> Result<Vec<(String, Option<Progress>)>, KvError> {
     let rows = kv.shared_rows(TABLE).await?.into_iter();
     let rows = rows.filter(|(name, _)| !name.contains(&b'/'));
@@ -79,7 +81,7 @@ pub async fn all(kv: &Kv) -> Result<Vec<(String, Option<Progress>)>, KvError> {
     Ok(rows.collect())
 }
 
-/// False: another node has written since `revision`.
+/// Returns `false` if another node has written since `revision`.
 pub async fn write(
     kv: &Kv,
     target: &str,
@@ -95,9 +97,9 @@ pub async fn write(
 mod tests {
     use super::*;
 
-    /// Another version of minikv may go on with it.
+    /// Another version of minikv may read this row.
     #[test]
-    fn the_row_of_a_target_keeps_its_form() {
+    fn progress_row_format_is_stable() {
         let progress = Progress {
             told: Told {
                 behind_since_ms: Some(5),

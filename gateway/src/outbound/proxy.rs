@@ -30,7 +30,7 @@ pub struct Proxies {
 }
 
 impl Proxies {
-    /// As in curl, the lower-case variable comes first.
+    /// As in curl, the lowercase variable takes precedence.
     pub fn of(environment: &Environment) -> Proxies {
         let get = |name: &str| {
             let lower = environment.get(&name.to_ascii_lowercase());
@@ -155,7 +155,7 @@ mod tests {
         assert!(other_scheme.unwrap().is_none());
     }
 
-    /// Nothing is connected to here.
+    /// This test makes no connections.
     #[test]
     fn loopback_store_uses_only_a_loopback_proxy() {
         for store in ["http://127.0.0.1:9000", "http://localhost", "http://[::1]"] {
@@ -165,7 +165,7 @@ mod tests {
         }
     }
 
-    /// Nothing is connected to here.
+    /// This test makes no connections.
     #[test]
     fn invalid_proxy_is_rejected_without_showing_its_password() {
         for value in [

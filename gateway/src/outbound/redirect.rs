@@ -1,8 +1,9 @@
 //! Reads S3's region redirects: the region to sign for, and the endpoint that serves a bucket. Pure.
 //!
-//! Always true: a redirect leads only to the configured host, or to the same provider's host for another region. It never changes the
-//! scheme, and never leads to an address that `address` refuses. Any other redirect is an error, so signed requests, session tokens and
-//! object data go nowhere else.
+//! Always true: a redirect leads only to the configured host, or to the same provider's host for
+//! another region. It never changes the scheme, and never leads to an address that `address`
+//! rejects. Any other redirect is an error, so signed requests, session tokens and object data go
+//! nowhere else.
 
 use http::{HeaderMap, StatusCode};
 
@@ -16,9 +17,9 @@ const SECOND_LEVELS: [&str; 7] = ["ac", "co", "com", "edu", "gov", "net", "org"]
 /// Where to send a bucket's requests.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Redirect {
-    /// `None`: the region stays.
+    /// `None` if the region is unchanged.
     pub region: Option<String>,
-    /// `None`: the endpoint stays.
+    /// `None` if the endpoint is unchanged.
     pub endpoint: Option<TargetUrl>,
 }
 
@@ -73,7 +74,8 @@ fn looks_like_region(label: &str) -> bool {
     matches!(parts[..], [area, _, .., number] if area.len() == 2 && number.parse::<u16>().is_ok())
 }
 
-/// AWS names no endpoint in the response to HEAD, and a virtual-hosted one in others. Its path-style endpoints follow from the region.
+/// AWS gives no endpoint in a HEAD response, and a virtual-hosted one in others. Its path-style
+/// endpoints are derived from the region.
 fn at_aws(configured: &TargetUrl, region: &str) -> Option<TargetUrl> {
     let host = configured.host();
     let domain = AWS_DOMAINS.iter().find(|domain| host.ends_with(**domain))?;
@@ -132,7 +134,7 @@ fn without_region(host: &str) -> Vec<String> {
 mod tests {
     use super::*;
 
-    /// The endpoint that a redirect to `eu-west-1` leads to. Nothing is connected to here.
+    /// The endpoint that a redirect to `eu-west-1` leads to. Makes no connections.
     fn followed(configured: &str, named: &str) -> Option<String> {
         let configured = TargetUrl::parse(configured).unwrap();
         let body = format!(

@@ -13,7 +13,7 @@ use crate::auth::canonical::encode;
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 pub(super) enum RequestBody {
-    /// Made again for each attempt.
+    /// Recreated for each attempt.
     Replayable(Box<dyn Fn() -> Outgoing + Send>),
     /// `None` after it was sent.
     Stream(Option<Outgoing>),
@@ -49,7 +49,7 @@ impl Ask {
         }
     }
 
-    /// About all buckets.
+    /// A service-level request, not addressed to a bucket.
     pub fn service(method: Method) -> Ask {
         Ask::new(method, "/".to_owned())
     }
@@ -76,7 +76,7 @@ impl Ask {
         self
     }
 
-    /// A value that no header can have is left out.
+    /// An invalid header value is omitted.
     pub fn header(mut self, name: &'static str, value: &str) -> Ask {
         if let Ok(value) = HeaderValue::from_str(value) {
             self.headers.insert(HeaderName::from_static(name), value);
@@ -111,7 +111,7 @@ impl Ask {
             .replayable(move || whole(bytes.clone()), len)
     }
 
-    /// Marks a request that would have another effect the second time. The caller checks its outcome before it retries.
+    /// Marks a request as not idempotent. The caller checks its outcome before it retries.
     pub fn once(mut self) -> Ask {
         self.is_idempotent = false;
         self

@@ -22,10 +22,10 @@ const MAX_PAUSE: Duration = Duration::from_secs(5);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 /// For a wrong address, and for requests that a user waits for.
 const FEW_ATTEMPTS: u32 = 4;
-/// The timeout doubles with each of them, so these take seven times as long as one.
+/// The timeout doubles with each attempt, so together they take seven times the initial timeout.
 const TIMEOUT_ATTEMPTS: u32 = 3;
 
-/// A failure that another attempt may not have.
+/// A failure that may not recur on retry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Transient {
     /// No connection to a store that has not responded yet. Its address may be wrong.
@@ -34,7 +34,7 @@ pub enum Transient {
     Interrupted,
     /// 500, or another error of the store itself.
     Internal,
-    /// 503 or 429, with the pause that `Retry-After` asks for.
+    /// 503 or 429, with the delay from `Retry-After`.
     Throttled(Option<Duration>),
     TimedOut,
 }
@@ -144,7 +144,8 @@ impl Backoff {
             .map(|first| first * (1 << self.timeouts))
     }
 
-    /// Counts a failed attempt, and waits until the next one is due. Returns `false` at once if there is none.
+    /// Counts a failed attempt and waits until the next one is due. Returns `false` immediately if
+    /// no attempts remain.
     pub async fn retry(&mut self, cause: Transient) -> bool {
         let Some(pause) = self.next_pause(cause) else {
             return false;
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_setting_is_rejected_by_name() {
+    fn invalid_setting_error_names_the_variable() {
         let environment = Environment::of(&[(ATTEMPTS, "0")]);
         let error = RetryPolicy::for_transfers(&environment).unwrap_err();
         assert!(error.contains(ATTEMPTS), "{error}");

@@ -1,7 +1,7 @@
-//! The notification rules of all buckets, by the target that they name.
+//! The notification rules of all buckets, indexed by target.
 //!
-//! Always true: `now` knows every rule that was acknowledged before it was called. So whoever asks after reading changes passes over none
-//! that somebody wants.
+//! Always true: `now` returns every rule that was acknowledged before it was called. Calling it
+//! after reading changes therefore never skips a change that a rule matches.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::tenancy::tenant::own_name;
 /// A bucket with rules for one target.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Source {
-    /// As its users call it.
+    /// The bucket name as its users know it.
     pub name: String,
     pub owner: String,
     pub has_versions: bool,
@@ -36,7 +36,7 @@ pub fn by_target(buckets: &[Bucket]) -> ByTarget {
         let rules = match notification::of_settings(&bucket.settings) {
             Ok(rules) => rules,
             Err(error) => {
-                tracing::error!(bucket = %bucket.name, %error, "the notification rules of a bucket cannot be read; nobody is told of its changes");
+                tracing::error!(bucket = %bucket.name, %error, "cannot read a bucket's notification rules; no events are sent for it");
                 continue;
             }
         };
@@ -63,7 +63,7 @@ pub fn allowed(sources: &Sources, tenants: &AllowedTenants) -> Sources {
     allowed
 }
 
-/// Where the first of the rules begins.
+/// The earliest feed position at which any of the rules starts.
 pub fn beginning(sources: &Sources) -> FeedToken {
     let rules = sources.values().flat_map(|source| &source.rules);
     let since = rules.map(|rule| rule.since.clone());
@@ -77,13 +77,14 @@ pub fn count(sources: &Sources) -> usize {
     sources.values().map(|source| source.rules.len()).sum()
 }
 
-/// Some of the buckets, for people.
+/// Up to `most` bucket names, for messages.
 pub fn names(sources: &Sources, most: usize) -> Vec<String> {
     let names = sources.values().map(|source| source.name.clone());
     names.take(most).collect()
 }
 
-/// The rule that asks for a change. A rule that names the event takes precedence over a `Put` rule from before cluster version 7.
+/// The rule that matches a change. A rule that names the event takes precedence over a `Put` rule
+/// from before cluster version 7.
 pub fn rule_of<'a>(
     sources: &'a Sources,
     change: &KeyChange,
@@ -95,10 +96,10 @@ pub fn rule_of<'a>(
     Some((source, rule, rule.name_of(event)))
 }
 
-/// What was read last.
+/// A cache of the most recently read rules.
 pub struct KnownRules {
     kv: Kv,
-    /// With what group 0 had applied before.
+    /// The rules, with group 0's applied index from before they were read.
     known: Mutex<Option<(u64, Arc<ByTarget>)>>,
 }
 
@@ -121,9 +122,10 @@ impl KnownRules {
             .map(|known| known.tenants))
     }
 
-    /// Reads nothing while group 0 is the same. Only for the node that leads it.
+    /// Uses the cache while group 0 is unchanged. Works only on the leader of group 0.
     pub async fn now(&self) -> Result<Arc<ByTarget>, KvError> {
-        // After any linearizable read this node has applied whatever was acknowledged before it.
+        // After any linearizable read, this node has applied everything that was acknowledged
+        // before it.
         self.kv.shared_row(SharedTable::Targets, b"").await?;
         let not_here = || KvError::Unavailable("another node leads group 0 now".to_owned());
         let led = self.kv.led_directory().ok_or_else(not_here)?;
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn each_target_has_the_buckets_whose_rules_name_it() {
+    fn buckets_are_grouped_by_the_targets_of_their_rules() {
         let buckets = [
             bucket(1, "photos", &["a", "b"]),
             bucket(2, "acme/own", &["b"]),

@@ -1,11 +1,12 @@
-//! One node delivers for the whole cluster: the one that leads group 0.
+//! Runs event delivery for the whole cluster on the leader of group 0.
 //!
 //! ```text
-//!   group 0 may have changed ── targets, rules of all buckets ── a lane for each target that a rule names ── others end, with their position
+//!   group 0 may have changed ── targets, rules of all buckets ── a queue for each target in use ── other queues and positions are removed
 //! ```
 //! Always true:
-//! * without targets this reads two empty tables when group 0 has changed, and nothing else;
-//! * after a change of leadership two nodes may deliver for a moment. Events then come twice, and none is missing.
+//! * without targets, this only reads two empty tables when group 0 changes;
+//! * after a leadership change, two nodes may briefly deliver at once. Events may then be
+//!   duplicated, but none are lost.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,11 +25,12 @@ use super::progress::{self, Progress};
 use super::rules::{self, Sources};
 use super::webhook::Webhook;
 
-/// A change on another node is seen this late. It loses nothing: rules know where they begin.
+/// The maximum delay before a change made on another node is noticed. Nothing is lost, because each
+/// rule records its start position.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
 struct Running {
-    /// The row that it was started with.
+    /// The target's row when the queue was started.
     definition: Bytes,
     lane: Arc<Lane>,
     work: JoinHandle<()>,
@@ -57,18 +59,18 @@ impl Outbound {
                 led => self.arrange(&mut lanes, &region).await.map(|()| led),
             };
             seen = job.report(arranged).unwrap_or(seen);
-            // Either way it looks again.
+            // A timeout and a wakeup both trigger another check.
             _ = clock::timeout(LOOK_INTERVAL, self.inner.wake.notified()).await;
         }
         for (target, running) in &lanes {
             running.work.abort();
             if let Err(error) = running.lane.save().await {
-                tracing::debug!(to = %target, %error, "its position was not written; some events come again");
+                tracing::debug!(to = %target, %error, "cannot save the delivery position; some events will be sent again");
             }
         }
     }
 
-    /// Starts and ends lanes, so that they are as targets and rules say.
+    /// Starts and stops delivery queues to match the targets and rules.
     async fn arrange(&self, lanes: &mut Lanes, region: &Arc<str>) -> Result<(), KvError> {
         let kv = &self.inner.kv;
         let definitions = kv.shared_rows(SharedTable::Targets).await?.into_iter();
@@ -82,7 +84,7 @@ impl Outbound {
         }
         let wanted = self.inner.rules.now().await?;
         for (name, running) in &*lanes {
-            // Whoever comes after it goes on from there.
+            // Its replacement resumes from the saved position.
             if wanted.contains_key(name) && definitions.get(name) != Some(&running.definition) {
                 running.work.abort();
                 running.lane.save().await?;
@@ -109,7 +111,7 @@ impl Outbound {
         Ok(())
     }
 
-    /// `None`: the target cannot be used.
+    /// Returns `None` if the target cannot be used.
     async fn start(
         &self,
         name: &str,
@@ -121,13 +123,13 @@ impl Outbound {
         let (kept, revision) = progress::read(kv, name).await?;
         let kept = kept.unwrap_or_default();
         let mut progress = Progress {
-            // A rule that was deleted and put again does not begin before it was put.
+            // A rule that was deleted and recreated starts no earlier than its recreation.
             token: kept.token.later(&rules::beginning(sources)),
             told: kept.told,
         };
         let ring = self.inner.ring.read().clone();
         let Some(definition) = Definition::decode(&row) else {
-            // `minikv target ls` says so.
+            // `minikv target ls` reports this.
             return Ok(None);
         };
         let post = match definition.post(name, &ring) {

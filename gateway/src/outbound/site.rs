@@ -1,10 +1,11 @@
-//! Sites: stores elsewhere to which buckets may be replicated, as root has defined them.
+//! Sites: remote stores, defined by root, to which buckets can be replicated.
 //!
 //! Always true:
-//! * the secret key lies encrypted in group 0, and opens only for this name, endpoint and access key. So whoever can write rows cannot send
-//!   what it signs elsewhere;
-//! * the same addresses are refused as for targets, when a site is defined and at each connect;
-//! * a bucket gets the store of a site only if its tenant may use the site.
+//! * the secret key is stored encrypted in group 0 and bound to this name, endpoint and access key,
+//!   so write access to the row is not enough to redirect signed requests;
+//! * the same addresses are rejected as for targets, both when a site is defined and on each
+//!   connection;
+//! * a bucket gets a site's store only if its tenant may use the site.
 
 use bytes::Bytes;
 use http::Method;
@@ -35,7 +36,7 @@ use crate::tenancy::identity::sealed::Sealed;
 const TABLE: SharedTable = SharedTable::Sites;
 const DEFAULT_REGION: &str = "us-east-1";
 
-/// What root says of a site.
+/// A site definition as submitted by root.
 #[derive(Clone, Default)]
 pub struct NewSite {
     /// `http://HOST:PORT`, or https.
@@ -71,7 +72,7 @@ pub struct SiteLine {
     pub region: String,
     pub access_key: String,
     pub created: String,
-    /// Those that are replicated there.
+    /// The buckets that are replicated to it.
     pub buckets: Vec<String>,
     /// The tenants that may use it. Empty: all of them.
     #[serde(default)]
@@ -83,11 +84,11 @@ pub struct SiteLine {
 pub enum SiteError {
     #[error(transparent)]
     Change(#[from] ChangeError),
-    #[error("the site does not take requests: {0}")]
+    #[error("the request to the site failed: {0}")]
     Store(#[from] StoreError),
 }
 
-/// What the secret key is bound to. No access key looks like this.
+/// The identity that the secret key is bound to. It cannot collide with an access key.
 fn holder(name: &str, endpoint: &str, access_key: &str) -> String {
     format!("site {name} {endpoint} {access_key}")
 }
@@ -95,9 +96,9 @@ fn holder(name: &str, endpoint: &str, access_key: &str) -> String {
 fn trusted(pem: &str) -> Result<Trusted, String> {
     let listed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     let listed =
-        listed.map_err(|cause| format!("the file of --ca-cert is not valid PEM: {cause}"))?;
+        listed.map_err(|cause| format!("the --ca-cert file is not valid PEM: {cause}"))?;
     if listed.is_empty() {
-        return Err("the file of --ca-cert has no certificate in PEM form".to_owned());
+        return Err("the --ca-cert file has no certificate in PEM format".to_owned());
     }
     Ok(Trusted {
         listed,
@@ -109,14 +110,14 @@ impl Site {
     fn new(name: &str, new: &NewSite, ring: &KeyRing, now_ms: u64) -> Result<Site, String> {
         let url = TargetUrl::parse(&new.endpoint).map_err(|error| error.to_string())?;
         if url.path() != "/" {
-            return Err("an endpoint ends with its port: http://HOST:PORT".to_owned());
+            return Err("an endpoint must not have a path: http://HOST:PORT".to_owned());
         }
         let is_word = |text: &str| {
             (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
         };
         let region = new.region.as_deref().unwrap_or(DEFAULT_REGION);
         if !is_word(&new.access_key) || !is_word(region) || new.access_key.contains('/') {
-            return Err("access key and region are words without spaces".to_owned());
+            return Err("the access key and the region must be 1 to 128 printable ASCII characters without spaces, and the access key must not contain `/`".to_owned());
         }
         if new.secret_key.expose_secret().is_empty() {
             return Err("the secret key is empty".to_owned());
@@ -124,7 +125,7 @@ impl Site {
         if let Some(ca) = &new.ca {
             let usable = trusted(ca)?.connector();
             usable
-                .map_err(|cause| format!("a certificate of --ca-cert cannot be used: {cause}"))?;
+                .map_err(|cause| format!("a certificate in --ca-cert cannot be used: {cause}"))?;
         }
         let endpoint = url.to_string().trim_end_matches('/').to_owned();
         let holder = holder(name, &endpoint, &new.access_key);
@@ -144,7 +145,7 @@ impl Site {
         serde_json::to_vec(self).unwrap_or_default().into()
     }
 
-    /// `None`: it cannot be read.
+    /// Returns `None` if the row cannot be decoded.
     fn decode(row: &[u8]) -> Option<Site> {
         serde_json::from_slice(row).ok()
     }
@@ -154,8 +155,7 @@ impl Site {
         let holder = holder(name, &self.endpoint, &self.access_key);
         let secret_key = self.secret_key.open(&holder, ring).map_err(|_| {
             format!(
-                "its secret key does not open with this server's key ring; give it again: minikv site add {name} --endpoint {} --access-key {} \
-                 --secret-key-file FILE",
+                "its secret key cannot be decrypted with this server's key ring; set it again: minikv site add {name} --endpoint {} --access-key {} --secret-key-file FILE",
                 self.endpoint, self.access_key
             )
         })?;
@@ -182,7 +182,7 @@ impl Site {
 
 fn not_found(name: &str) -> ChangeError {
     ChangeError::NotFound(format!(
-        "there is no site {name}; minikv site ls shows all, minikv site add makes one"
+        "there is no site {name}; list sites with minikv site ls, or create one with minikv site add"
     ))
 }
 
@@ -210,7 +210,7 @@ impl Outbound {
         site.store(name, &ring).map_err(ChangeError::Invalid)
     }
 
-    /// The store of a site for a bucket of `tenant`, with the row that it was made from.
+    /// Returns a site's store for a bucket of `tenant`, and the row it was built from.
     pub async fn site_for(
         &self,
         name: &str,
@@ -232,16 +232,17 @@ impl Outbound {
         }
     }
 
-    /// Defines a site, or replaces one. Returns whether there was one.
+    /// Defines or replaces a site. Returns whether it already existed.
     pub async fn define_site(&self, name: &str, new: &NewSite) -> Result<bool, ChangeError> {
         if !is_target_name(name) {
-            let why = "the name of a site has 1 to 64 letters, digits, `-`, `_` or `.`";
+            let why = "a site name must have 1 to 64 letters, digits, `-`, `_` or `.`";
             return Err(ChangeError::Invalid(why.to_owned()));
         }
         let kv = &self.inner.kv;
         let ring = self.inner.ring.read().clone();
         let mut site = Site::new(name, new, &ring, kv.now_ms()).map_err(ChangeError::Invalid)?;
-        // A name that cannot be resolved yet may be known later. Its addresses are checked at each connect, too.
+        // A name that does not resolve yet may do so later. Its addresses are also checked on each
+        // connection.
         if let Ok(url) = TargetUrl::parse(&site.endpoint) {
             for found in client::resolve(&url).await.unwrap_or_default() {
                 let checked = address::check(found);
@@ -268,7 +269,8 @@ impl Outbound {
         Err(too_fast().into())
     }
 
-    /// Refused while rules name it, unless `is_forced`. Their buckets are then not replicated until there is a site of this name again.
+    /// Fails while rules refer to the site, unless `is_forced`. Their buckets are then not
+    /// replicated until a site with this name exists again.
     pub async fn delete_site(&self, name: &str, is_forced: bool) -> Result<(), ChangeError> {
         let kv = &self.inner.kv;
         for _ in 0..MAX_TRIES {
@@ -279,8 +281,7 @@ impl Outbound {
                 && !is_forced
             {
                 return Err(ChangeError::InUse(format!(
-                    "the bucket {bucket} is replicated to the site {name}. Remove its rules first (aws s3api delete-bucket-replication), or stop \
-                     that at once with --force"
+                    "the bucket {bucket} is replicated to the site {name}. Remove its rules first (aws s3api delete-bucket-replication), or stop replication immediately with --force"
                 )));
             }
             let key = Bytes::copy_from_slice(name.as_bytes());
@@ -291,7 +292,7 @@ impl Outbound {
         Err(too_fast().into())
     }
 
-    /// Buckets, and where rules let them be copied to.
+    /// Each replicated bucket with its destinations.
     async fn replicated(&self) -> Result<Vec<(String, Destination)>, KvError> {
         let mut all = Vec::new();
         for bucket in self.inner.kv.all_buckets().await? {
@@ -307,7 +308,7 @@ impl Outbound {
         Ok(all)
     }
 
-    /// By name.
+    /// Sorted by name.
     pub async fn sites(&self) -> Result<Vec<SiteLine>, KvError> {
         let rows = self.inner.kv.shared_rows(TABLE).await?;
         if rows.is_empty() {
@@ -335,12 +336,12 @@ impl Outbound {
         Ok(rows.into_iter().map(line).collect())
     }
 
-    /// Whether the site is there and knows the access key.
+    /// Checks that the site is reachable and accepts the access key.
     pub async fn test_site(&self, name: &str) -> Result<(), SiteError> {
         let (site, _) = self.read_site(name).await?;
         let store = self.store_of(name, &site)?.brief();
         match store.call(Ask::service(Method::GET)).await {
-            // The key is good. It need not be allowed to list all buckets.
+            // The key is valid. It does not need permission to list all buckets.
             Err(refused) if refused.code() == "AccessDenied" => Ok(()),
             asked => Ok(asked.map(drop)?),
         }
@@ -364,9 +365,9 @@ mod tests {
         }
     }
 
-    /// Nothing is connected to here.
+    /// This test makes no connections.
     #[test]
-    fn the_secret_key_of_a_site_signs_for_its_own_endpoint_only() {
+    fn site_secret_key_signs_only_for_its_own_endpoint() {
         let key = MasterKey::of_random(Zeroizing::new([1; 32]));
         let ring = KeyRing::new("minikv", key).unwrap();
         let site = Site::new("away", &new("http://127.0.0.1:1/"), &ring, 5).unwrap();

@@ -24,7 +24,7 @@ const MAX_FRAME: usize = 256 << 10;
 const MIN_BYTES_PER_SECOND: u64 = 1 << 10;
 const GRACE: u32 = 10;
 
-/// When the connection last took bytes of a request's body.
+/// When the connection last accepted bytes of a request body.
 #[derive(Clone)]
 pub struct Activity(Arc<Mutex<Instant>>);
 

@@ -3,7 +3,7 @@
 //! Always true:
 //! * a request is retried only if it is idempotent and its body can be replayed. Otherwise the caller retries, with the same policy;
 //! * a streamed body is never held in memory;
-//! * an error has the store's own message, and no secret.
+//! * an error includes the store's own message, and never a secret.
 //!
 //! Elsewhere: connections and proxies (`client`), when to retry (`retry`), which redirects are followed (`redirect`).
 
@@ -56,9 +56,9 @@ pub enum StoreError {
 
 fn refusal(status: StatusCode, code: &str, message: &str) -> String {
     match (code, message) {
-        ("", _) => format!("it answered {status}"),
-        (code, "") => format!("it answered {code} ({status})"),
-        (code, message) => format!("it answered {code}: {message}"),
+        ("", _) => format!("it responded with {status}"),
+        (code, "") => format!("it responded with {code} ({status})"),
+        (code, message) => format!("it responded with {code}: {message}"),
     }
 }
 
@@ -161,24 +161,25 @@ struct Routes {
     by_bucket: BTreeMap<String, Route>,
 }
 
-/// What a request has used up so far.
+/// A request's retry and redirect counts.
 struct Attempts {
     backoff: Backoff,
     redirects: u32,
 }
 
-/// An S3 store. It is connected to when there is a request.
+/// An S3 store. It connects on the first request.
 pub struct Store {
     /// `None`: requests are not signed.
     keys: Option<Credentials>,
     policy: RetryPolicy,
     routes: Mutex<Routes>,
-    /// A store that has responded has the right address, so its restart is waited for.
+    /// Set once the store has responded. Its address is then known to be right, so retries wait out
+    /// a restart.
     is_known: AtomicBool,
 }
 
 impl Store {
-    /// `region` is used until the store names another one.
+    /// `region` is used until the store reports another one.
     pub fn with(
         client: Client,
         keys: Option<Credentials>,
@@ -211,7 +212,8 @@ impl Store {
         self.with_policy(policy)
     }
 
-    /// Returns the whole response. Any status other than a success is an error. A response that breaks off is retried, too.
+    /// Returns the whole response. Any status other than a success is an error. A truncated
+    /// response is also retried.
     pub async fn call(&self, mut ask: Ask) -> Result<Answer, StoreError> {
         let mut attempts = self.attempts();
         // Some calls respond with 200 before they know their outcome. The content of an object may be anything.
@@ -284,7 +286,7 @@ impl Store {
         }
     }
 
-    /// Returns when the next attempt is due, or with the error if there is none.
+    /// Returns when the next attempt is due, or returns the error if no attempts remain.
     async fn pause_or_fail(
         &self,
         error: StoreError,

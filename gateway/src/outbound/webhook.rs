@@ -1,6 +1,7 @@
-//! A webhook takes S3's events, as the rules of buckets ask for them.
+//! Delivers S3 events to a webhook, as selected by bucket rules.
 //!
-//! Always true: an event is sent for a rule that is there at that moment. After a rule or a bucket was deleted, nothing more is.
+//! Always true: an event is sent only for a rule that exists at that moment. Nothing more is sent
+//! after the rule or its bucket is deleted.
 
 use std::sync::Arc;
 
@@ -45,7 +46,7 @@ pub struct Webhook {
     tenants: AllowedTenants,
     region: Arc<str>,
     rules: Arc<KnownRules>,
-    /// Those that name this target.
+    /// The buckets whose rules refer to this target.
     sources: RwLock<Arc<Sources>>,
 }
 
@@ -77,7 +78,7 @@ impl Receiver for Webhook {
         if tenants.is_some_and(|tenants| tenants != self.tenants) {
             // The runner replaces this webhook. Until then, events are neither sent nor skipped.
             return Err(KvError::Unavailable(
-                "the tenants of the target have changed".to_owned(),
+                "the target's allowed tenants have changed".to_owned(),
             ));
         }
         let now = allowed(rules.get(&self.target).unwrap_or(&none), &self.tenants);
@@ -120,7 +121,7 @@ impl Receiver for Webhook {
             bucket: &source.name,
             owner: &source.owner,
             region: &self.region,
-            // A version with an id of its own shows that versioning was turned on since.
+            // A version with its own ID proves that versioning was enabled since.
             version: (source.has_versions || !change.is_null).then_some(&*version),
             rule: &rule.id,
         };

@@ -1,4 +1,4 @@
-//! Reads the XML answers of S3 stores (errors, listings, upload ids) into a small tree.
+//! Parses the XML responses of S3 stores (errors, listings, upload IDs) into a small tree.
 
 use quick_xml::Reader;
 use quick_xml::escape::resolve_predefined_entity;
@@ -6,7 +6,8 @@ use quick_xml::events::Event;
 
 use crate::auth::canonical::decode;
 
-/// S3's answers are never deeper. Without a limit, a hostile server could exhaust the stack.
+/// S3 responses are never deeper than this. Without a limit, a hostile server could exhaust the
+/// stack.
 const MAX_DEPTH: usize = 16;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -66,7 +67,7 @@ impl Element {
         self.children.iter().filter(move |child| child.name == name)
     }
 
-    /// The text of the first child with this name; empty without one.
+    /// The text of the first child with this name, or an empty string.
     pub fn text_of<'a>(&'a self, name: &'a str) -> &'a str {
         self.all(name)
             .next()
@@ -85,7 +86,8 @@ pub fn escaped(text: &str) -> String {
         .replace('>', "&gt;")
 }
 
-/// Decodes `encoding-type=url`: `%XX`, and `+` for a space. Text that cannot be decoded stays as it is.
+/// Decodes `encoding-type=url`: `%XX`, and `+` for a space. Text that cannot be decoded is returned
+/// unchanged.
 pub fn url_decoded(text: &str) -> String {
     decode(text, true).unwrap_or_else(|_| text.to_owned())
 }
@@ -96,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answer_is_read_whatever_its_keys_are_called() {
+    fn parses_escaped_keys_and_rejects_malformed_documents() {
         let xml = "<?xml version=\"1.0\"?><List xmlns=\"http://s3\"><Item><Key>a&amp;b&#x20;&lt;c</Key></Item>\
                    <Item><Key>d</Key></Item><More/></List>";
         let root = Element::parse(xml).unwrap();
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn encoded_keys_come_back() {
+    fn url_encoded_keys_are_decoded() {
         assert_eq!(url_decoded("a%20b+c%2Bd%C3%A4"), "a b c+dä");
         assert_eq!(url_decoded("100%"), "100%");
     }

@@ -1,7 +1,7 @@
-//! Hooks that s3s calls after it found the operation, before it reads the body.
+//! Hooks that s3s calls after it has identified the operation and before it reads the body.
 //!
-//! Always true: s3s has no keys, so it refuses a request that still has a signature. A request without a `Call` did not pass
-//! `front` and is refused, too.
+//! Always true: s3s has no keys, so it rejects any request that still has a signature. A request
+//! without a `Call` bypassed `front` and is also rejected.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// Who has signed nothing is refused before the document is looked at.
+    /// Authorizes an anonymous request before its body is parsed.
     async fn check_unsigned(&self, cx: &S3AccessContext<'_>, call: &Call) -> Result<(), WireError> {
         let brings_document = matches!(*cx.method(), Method::PUT | Method::POST);
         if call.caller.role != Role::Nobody || !brings_document {
@@ -47,11 +47,12 @@ impl Routes {
             S3Path::Object { bucket, key } => (bucket, Some(&**key)),
         };
         let bucket = BucketRef::named(&**bucket);
-        // Its keys are in the document.
+        // Its keys are in the body, so they cannot be checked yet.
         if call.operation() == "DeleteObjects" {
             return Ok(());
         }
-        // A caller of its own: buckets that are found here are not those of the call (`auth::logged`).
+        // Use a separate caller, so that buckets found here are not recorded as the call's
+        // (`auth::logged`).
         let caller = call.caller.again();
         Ok(ops::check(&self.ctx, &caller, call.action()?, &bucket, key).await?)
     }
@@ -71,7 +72,8 @@ impl S3Access for Routes {
     }
 }
 
-/// Gives a call its operation, unless it has parameters or headers of another one.
+/// Assigns the operation to a call. Fails if the call has parameters or headers that belong to
+/// another operation.
 pub fn take_route(call: &Call, operation: &str) -> Result<(), WireError> {
     let route = route::admit(operation, &call.query)?;
     call.set_route(route);

@@ -5,7 +5,7 @@
 //!   x-amz-grant-read: id="...", uri="http://acs.amazonaws.com/groups/global/AllUsers"     --> Asked (`asked`)
 //!   <AccessControlPolicy>...
 //! ```
-//! Always true: what an ACL cannot mean here is refused by name.
+//! Always true: an unsupported ACL is rejected with an error that names it.
 
 use s3s::S3Response;
 use s3s::dto::*;
@@ -49,15 +49,15 @@ impl From<TooManyGrants> for WireError {
     }
 }
 
-/// A name that is not in S3's list was refused before (`header_rules`).
+/// Names that are not in S3's list are rejected earlier (`header_rules`).
 pub fn is_known(canned: &[u8]) -> bool {
     let name = std::str::from_utf8(canned).unwrap_or("?").trim();
     name.is_empty() || Canned::by_name(name).is_some()
 }
 
-/// With the code at which clients repeat the call without the ACL.
+/// Uses the error code that makes clients retry without the ACL.
 pub fn unknown(what: &str) -> WireError {
-    let message = format!("minikv has no such ACL here: {what}");
+    let message = format!("minikv does not support this ACL here: {what}");
     WireError::bad("AccessControlListNotSupported", message)
 }
 
@@ -101,12 +101,12 @@ pub fn ownership(call: &Call) -> Result<Option<Ownership>, WireError> {
     };
     let found = Ownership::by_name(name).map(Some);
     found.ok_or_else(|| {
-        let message = "Write ObjectWriter, BucketOwnerPreferred or BucketOwnerEnforced";
+        let message = "The object ownership must be ObjectWriter, BucketOwnerPreferred or BucketOwnerEnforced";
         WireError::bad("InvalidArgument", message).detail("ArgumentName", NAME)
     })
 }
 
-/// As `asked`, for an object.
+/// Like `asked`, for an object.
 pub fn of_object(call: &Call) -> Result<Asked, WireError> {
     match asked(call)? {
         Asked::Canned(Canned::LogDeliveryWrite) => Err(unknown("x-amz-acl: log-delivery-write")),
@@ -114,7 +114,7 @@ pub fn of_object(call: &Call) -> Result<Asked, WireError> {
     }
 }
 
-/// `id="..."` or `uri="..."`, with quotes or without.
+/// Parses `id="..."` or `uri="..."`. The quotes are optional.
 fn grantee_in(text: &str) -> Result<Grantee, WireError> {
     let (kind, value) = text.split_once('=').unwrap_or((text, ""));
     let value = value.trim().trim_matches('"');
@@ -124,7 +124,7 @@ fn grantee_in(text: &str) -> Result<Grantee, WireError> {
         "emailAddress" => Err(no_mail(value)),
         _ => Err(WireError::bad(
             "InvalidArgument",
-            format!("`{text}` is no grantee; write id=\"CANONICAL-ID\" or uri=\"GROUP\""),
+            format!("`{text}` is not a valid grantee; use id=\"CANONICAL-ID\" or uri=\"GROUP\""),
         )),
     }
 }
@@ -134,7 +134,7 @@ fn user(id: &str) -> Result<Grantee, WireError> {
     match (1..=128).contains(&id.len()) && id.bytes().all(is_word) {
         true => Ok(Grantee::Id(id.to_owned())),
         false => {
-            let message = "Invalid id: write a canonical id, as GetBucketAcl shows it";
+            let message = "Invalid id: use a canonical ID, as shown by GetBucketAcl";
             Err(WireError::bad("InvalidArgument", message).detail("ArgumentValue", id))
         }
     }
@@ -143,17 +143,17 @@ fn user(id: &str) -> Result<Grantee, WireError> {
 fn group(uri: &str) -> Result<Grantee, WireError> {
     let found = GROUPS.into_iter().find(|(known, _)| *known == uri);
     found.map(|(_, group)| group).ok_or_else(|| {
-        let message = "Invalid group uri: minikv has AllUsers, AuthenticatedUsers and LogDelivery";
+        let message = "Invalid group uri: minikv supports AllUsers, AuthenticatedUsers and LogDelivery";
         WireError::bad("InvalidArgument", message).detail("ArgumentValue", uri)
     })
 }
 
 fn no_mail(address: &str) -> WireError {
-    let message = "Users have no e-mail addresses here: write the canonical id";
+    let message = "Grants by email address are not supported: use the canonical ID";
     WireError::bad("UnresolvableGrantByEmailAddress", message).detail("EmailAddress", address)
 }
 
-/// The ACL of PutBucketAcl and PutObjectAcl: in headers, or in a document.
+/// The ACL of PutBucketAcl or PutObjectAcl, from the headers or the body.
 fn of_document(in_headers: Asked, policy: Option<AccessControlPolicy>) -> Result<Asked, WireError> {
     match (in_headers, policy) {
         (Asked::Nothing, Some(policy)) => {
@@ -275,7 +275,7 @@ pub async fn put_object_acl(
     Ok(S3Response::new(PutObjectAclOutput::default()))
 }
 
-/// `BucketOwnerEnforced`, unless another one was put or the controls were deleted.
+/// Returns `BucketOwnerEnforced`, unless another value was set or the controls were deleted.
 pub async fn get_bucket_ownership_controls(
     ctx: &OpContext,
     call: &Call,
@@ -324,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_grantee_is_an_id_or_a_group() {
+    fn grantee_is_an_id_or_a_group() {
         for (text, grantee) in [
             ("id=\"ab12\"", Ok(Grantee::Id("ab12".into()))),
             ("id=bob", Ok(Grantee::Id("bob".into()))),

@@ -1,11 +1,13 @@
-//! What the audit trail learns of an S3 request: every change, and every request that was refused. Access logs learn of the same
-//! requests here, and of reads.
+//! Collects S3 requests for the audit trail: every change and every denied request. The same hook
+//! feeds access logs, which also include reads.
 //!
-//! The path of a request only keeps what it has anyway; the record is written later, on another thread.
+//! The request path keeps only data that it already has. The record is written later, on another
+//! thread.
 //!
-//! Always true: a record has no header but `User-Agent`, and nothing of a URL's query but the version.
+//! Always true: a record contains no header except `User-Agent`, and no query parameter except the
+//! version.
 //!
-//! Elsewhere: lines of access logs (`logged`).
+//! Elsewhere: access log lines (`logged`).
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -29,16 +31,16 @@ use crate::tenancy::audit::Audit;
 use crate::tenancy::audit::record::{Identity, Lines, Parameters, Record, Traffic, cut, is_read};
 use crate::trace::Handled;
 
-/// The verified caller, as an extension of the answer.
+/// The verified caller, stored as a response extension.
 #[derive(Clone, Debug)]
 pub struct Who {
     pub(super) caller: Caller,
     uri: Uri,
-    /// Bucket and key, if neither host nor path names them as in S3.
+    /// Bucket and key, if the host and path do not identify them as in S3.
     named: Option<(String, String)>,
-    /// Of DeleteObjects.
+    /// The per-key results of DeleteObjects.
     pub(super) deleted: Option<Arc<[Deletion]>>,
-    /// Of a call that is not of S3 itself, and changes several keys.
+    /// The keys changed by a non-S3 call that affects several keys.
     changed: Vec<Changed>,
 }
 
@@ -53,19 +55,19 @@ impl Who {
         }
     }
 
-    /// What is known of the caller goes on with the request.
+    /// Copies the caller's details into the request's record.
     pub fn tell(&self, handled: &mut Handled) {
         handled.who = Some(self.caller.principal().clone());
         handled.tenant = self.caller.buckets().tenant();
         handled.named = self.named.clone().map(Box::new);
     }
 
-    /// Of a form, whose fields name the object.
+    /// For a form upload, whose fields identify the object.
     pub(super) fn of_form(&mut self, bucket: &str, key: &str) {
         self.named = Some((bucket.to_owned(), key.to_owned()));
     }
 
-    /// For a call about this bucket that is not of S3 itself.
+    /// For a non-S3 call on this bucket.
     pub(super) fn about(caller: &Caller, uri: Uri, bucket: Option<String>) -> Who {
         Who {
             named: bucket.map(|bucket| (bucket, String::new())),
@@ -73,7 +75,7 @@ impl Who {
         }
     }
 
-    /// For a call that is not of S3 itself. `named`: its bucket and key; without a key it is about the bucket.
+    /// For a non-S3 call. `named` is its bucket and key; an empty key means the bucket itself.
     pub fn elsewhere(
         caller: &Caller,
         uri: Uri,
@@ -92,13 +94,13 @@ impl Who {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Deletion {
     pub key: String,
-    /// As the request named it.
+    /// As given in the request.
     pub version: Option<String>,
-    /// The code of its refusal.
+    /// The error code, if the delete failed.
     pub error: Option<&'static str>,
 }
 
-/// A key that a call has changed, or was refused.
+/// A key that a call changed, or was not allowed to change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Changed {
     pub api: &'static str,
@@ -107,15 +109,15 @@ pub struct Changed {
     pub error: Option<&'static str>,
 }
 
-/// Adds the requests of an S3 port to the trail and to access logs.
+/// Records the requests of an S3 port in the audit trail and in access logs.
 pub struct Auditor {
-    /// None: the server keeps no trail.
+    /// `None` if the audit trail is disabled.
     pub audit: Option<Audit>,
     pub hosts: Hosts,
     pub ops: OpContext,
 }
 
-/// Of a request, before it is handled.
+/// Request details captured before the request is handled.
 pub struct Asked {
     pub(super) method: Method,
     pub(super) uri: Uri,
@@ -129,7 +131,7 @@ pub struct Asked {
 }
 
 impl Asked {
-    /// `secured`: what its connection is encrypted with.
+    /// `secured` holds the connection's TLS parameters.
     pub fn of<B>(request: &Request<B>, secured: Option<Secured>) -> Asked {
         let header = |name| request.headers().get(name).cloned();
         let client = request.extensions().get::<ClientAddress>();
@@ -146,13 +148,13 @@ impl Asked {
         }
     }
 
-    /// The same for a request whose path names bucket and key in another way than S3's: `uri` names them so.
+    /// For a request whose path is not in S3 form. `uri` gives the bucket and key in S3 form.
     pub fn as_of_s3(self, uri: Uri) -> Asked {
         Asked { uri, ..self }
     }
 }
 
-/// A request that will be in the trail, in access logs, or in both.
+/// A finished request to be recorded in the audit trail, in access logs, or in both.
 pub struct Ended {
     pub(super) auditor: Arc<Auditor>,
     pub(super) asked: Asked,
@@ -161,9 +163,9 @@ pub struct Ended {
     pub(super) error: Option<&'static str>,
     pub(super) id: Option<HeaderValue>,
     version: Option<HeaderValue>,
-    /// Until its answer began.
+    /// The time until the response started.
     pub answered_after: Duration,
-    /// Until its answer was sent, or given up.
+    /// The time until the response was sent or abandoned.
     pub took: Duration,
     is_audited: bool,
     /// For access logs.
@@ -171,7 +173,7 @@ pub struct Ended {
 }
 
 impl Auditor {
-    /// `None`: nobody needs it.
+    /// Returns `None` if the request is neither audited nor logged.
     pub fn ended<B>(
         self: &Arc<Auditor>,
         asked: Asked,
@@ -211,7 +213,7 @@ impl Auditor {
     }
 }
 
-/// Bucket and key, as the head of an S3 request names them. Either may be empty.
+/// Extracts bucket and key from an S3 request's host and path. Either may be empty.
 pub fn named(hosts: &Hosts, host: &str, path: &str) -> (String, String) {
     let path = canonical::decode(path, false).unwrap_or_default();
     let path = path.strip_prefix('/').unwrap_or(&path);
@@ -229,13 +231,13 @@ pub(super) fn text(value: Option<&HeaderValue>) -> &str {
     text.and_then(Result::ok).unwrap_or_default()
 }
 
-/// With replacement characters where it is not UTF-8.
+/// Replaces invalid UTF-8 with replacement characters.
 pub(super) fn lossy(value: Option<&HeaderValue>) -> Cow<'_, str> {
     String::from_utf8_lossy(value.map_or(&[][..], HeaderValue::as_bytes))
 }
 
 impl Ended {
-    /// The answer was sent, or given up.
+    /// Call this after the response was sent or abandoned.
     pub fn record(self: Box<Ended>, traffic: Traffic) {
         let now_ms = self.auditor.ops.now_ms();
         if let Some(answered) = &self.answered {
@@ -248,7 +250,7 @@ impl Ended {
         }
     }
 
-    /// Bucket and key, as the request names them. Either may be empty.
+    /// Bucket and key as given in the request. Either may be empty.
     pub(super) fn named(&self) -> (String, String) {
         let who = self.who.as_ref();
         if let Some(named) = who.and_then(|who| who.named.as_ref()) {
@@ -259,7 +261,7 @@ impl Ended {
         named(&self.auditor.hosts, host, uri.path())
     }
 
-    /// The access key that the request named. Nothing is verified.
+    /// The access key in the request, unverified.
     pub(super) fn claimed_key(&self) -> Option<String> {
         claimed_key(self.asked.authorization.as_ref(), self.query())
     }
@@ -332,7 +334,7 @@ impl Ended {
         let Some(deleted) = who.and_then(|who| who.deleted.as_deref()) else {
             return lines.add(&record);
         };
-        // One record for each key, as if each had been deleted by itself.
+        // One record per key, as if each had been deleted separately.
         for Deletion {
             key,
             version,

@@ -21,7 +21,7 @@ use crate::ops::{self, BucketEncryption, OpContext};
 
 const BLOCKED: &str = "BlockedEncryptionTypes";
 
-/// The document for s3s, which does not know `BlockedEncryptionTypes`.
+/// The document to pass to s3s, which does not support `BlockedEncryptionTypes`.
 pub fn for_s3s(xml: &[u8]) -> Bytes {
     request_xml::without(xml, BLOCKED)
 }
@@ -101,12 +101,12 @@ fn method(apply: ServerSideEncryptionByDefault) -> Result<DefaultMethod, WireErr
     }
 }
 
-/// `None`: the document names no type.
+/// Returns `None` if the document specifies no type.
 fn blocks_customer_keys(xml: &[u8]) -> Result<Option<bool>, WireError> {
     request_xml::read(xml, |document| {
         let lists = document.all("Rule").flat_map(|rule| rule.all(BLOCKED));
         let lists: Vec<_> = lists.collect();
-        // s3s never sees this element, so it cannot reject one that is in the wrong place.
+        // s3s never sees this element, so it cannot reject a misplaced one.
         if lists.len() != document.count_descendants(BLOCKED) {
             return Err(WireError::malformed_xml());
         }

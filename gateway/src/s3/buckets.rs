@@ -1,4 +1,4 @@
-//! Calls on buckets.
+//! Bucket operations.
 
 use s3s::S3Response;
 use s3s::dto::*;
@@ -59,7 +59,7 @@ pub async fn create_bucket(
     let caller = call
         .caller
         .overriding([(LOCATION, as_sent.filter(|name| !name.is_empty()))]);
-    // A server without a region of its own is in any.
+    // A server without a configured region accepts any location.
     let location = location.filter(|_| ctx.required_region().is_some());
     let request = ops::CreateBucketCall {
         name: input.bucket,

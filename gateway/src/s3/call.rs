@@ -1,7 +1,10 @@
-//! What belongs to one request: what `front` learned of it, and the parts of its answer that s3s's types do not have.
+//! Per-request state: the results of `front`, and the parts of the response that s3s's types cannot
+//! express.
 //!
-//! s3s passes it on as an extension. Always true: a body is taken once; an error that is set here is the answer, whatever
-//! s3s makes of the call.
+//! s3s passes it along as an extension.
+//!
+//! Always true: the body is taken only once; an error set here becomes the response, regardless of
+//! what s3s returns.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -23,12 +26,12 @@ use crate::auth::caller::{Caller, RequestFacts};
 use crate::ops::OpError;
 use crate::store::payload::Payload;
 
-/// Its headers and its query are those of the caller's request.
+/// Dereferences to the headers and query of the caller's request.
 pub struct Call {
     pub caller: Caller,
-    /// `http` or `https`, for URLs in answers.
+    /// `http` or `https`, for URLs in responses.
     pub scheme: &'static str,
-    /// Of CompleteMultipartUpload: the host names the bucket, so the path is the key.
+    /// For CompleteMultipartUpload: the bucket is in the host name, so the path is the key.
     pub bucket_in_host: bool,
     /// The XML body, for elements that s3s's types do not have.
     pub document: Bytes,
@@ -37,7 +40,7 @@ pub struct Call {
     route: OnceLock<Route>,
 }
 
-/// Parts of an answer that s3s's types do not have. They replace those of s3s.
+/// Parts of a response that s3s's types cannot express. They override those from s3s.
 #[derive(Default)]
 pub struct Outcome {
     pub error: Option<WireError>,
@@ -45,7 +48,7 @@ pub struct Outcome {
     pub status: Option<StatusCode>,
     /// The body is XML.
     pub is_xml: bool,
-    /// What DeleteObjects did, key by key.
+    /// The per-key results of DeleteObjects.
     pub deleted: Vec<Deletion>,
 }
 
@@ -66,7 +69,7 @@ impl Call {
         Call { document, ..self }
     }
 
-    /// The call of a request of s3s.
+    /// Extracts the call from an s3s request.
     pub fn of<T>(request: &S3Request<T>) -> Result<Arc<Call>, S3Error> {
         request
             .extensions
@@ -81,7 +84,7 @@ impl Call {
         payload.unwrap_or_else(|| Payload::from_pieces([]))
     }
 
-    /// Sets the error that is answered. The returned one only ends the operation.
+    /// Sets the error to respond with. The returned error only ends the operation.
     pub fn fail(&self, error: impl Into<WireError>) -> S3Error {
         self.outcome.lock().error = Some(error.into());
         s3_error!(InternalError)
@@ -92,7 +95,7 @@ impl Call {
         (outcome.status, outcome.body) = (Some(status), Some(body));
     }
 
-    /// Answers with this document instead of the one that s3s would write.
+    /// Responds with this document instead of the one that s3s would write.
     pub fn answer_with(&self, document: Document) {
         self.answer(StatusCode::OK, ReplyBody::from(document.finish()));
         self.outcome.lock().is_xml = true;
@@ -116,7 +119,7 @@ impl Call {
         self.route.get().map_or("Unknown", |route| route.name)
     }
 
-    /// The action of the operation. `access` has found it before any operation runs.
+    /// The operation's action. `access` sets it before any operation runs.
     pub fn action(&self) -> Result<Action, WireError> {
         let route = self.route.get();
         route

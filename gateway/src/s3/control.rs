@@ -1,12 +1,13 @@
-//! S3 Control, AWS's second API for S3: the tags of a bucket, by its ARN.
+//! S3 Control, AWS's second S3 API: bucket tags, addressed by ARN.
 //!
 //! ```text
 //!   GET, POST, DELETE  /v20180820/tags/arn%3Aaws%3As3%3A%3A%3ABUCKET     with x-amz-account-id
 //! ```
-//! Terraform reads and changes the tags of `aws_s3_bucket` with these calls. SDKs put the number of the account before the
-//! host, so the host decides nothing here.
+//! Terraform uses these calls to read and change the tags of `aws_s3_bucket`. SDKs prefix the host
+//! with the account number, so the host is ignored here.
 //!
-//! Always true: the tags are those of GetBucketTagging; every other call is refused by name.
+//! Always true: the tags are the same as those of GetBucketTagging; any other call is rejected with
+//! an error that names it.
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
@@ -30,12 +31,12 @@ use crate::tenancy::bucket::BucketRef;
 
 const VERSION: &str = "/v20180820/";
 
-/// S3 has no such header, so a bucket may be called like the version.
+/// S3 requests never have this header, so a bucket may have the same name as the version prefix.
 pub fn is_control(parts: &Parts) -> bool {
     parts.uri.path().starts_with(VERSION) && parts.headers.contains_key("x-amz-account-id")
 }
 
-/// With the name of the operation.
+/// Returns the response and the operation name.
 pub async fn answer(
     parts: Parts,
     leftover: &Leftover,
@@ -73,7 +74,7 @@ pub async fn answer(
     (answer, operation)
 }
 
-/// An answer without a body if `xml` is empty.
+/// Builds a response, without a body if `xml` is empty.
 pub(super) fn document(status: StatusCode, xml: String, id: RequestId) -> Response<ReplyBody> {
     let mut response = Response::new(ReplyBody::empty());
     *response.status_mut() = status;
@@ -87,7 +88,7 @@ pub(super) fn document(status: StatusCode, xml: String, id: RequestId) -> Respon
     response
 }
 
-/// `None`: there is nothing to tell.
+/// Returns `None` if the response has no body.
 async fn run(
     ctx: &OpContext,
     operation: &str,
@@ -143,7 +144,7 @@ fn bucket_in(path: &str) -> Result<BucketRef, WireError> {
     match name.filter(|name| !name.is_empty() && !name.contains('/')) {
         Some(name) => Ok(BucketRef::named(name)),
         None => Err(WireError::invalid(format!(
-            "`{arn}` is no ARN of a bucket, and nothing else has tags here; write arn:aws:s3:::BUCKET"
+            "`{arn}` is not a bucket ARN, and only buckets can be tagged with this API; use arn:aws:s3:::BUCKET"
         ))),
     }
 }
@@ -187,7 +188,7 @@ fn listed(tags: &Tags) -> String {
     xml
 }
 
-/// SDKs look for code and message one level deeper than in S3.
+/// SDKs expect the code and message one level deeper than in S3 errors.
 pub(super) fn refused(error: &WireError, id: RequestId) -> String {
     let mut xml = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<ErrorResponse><Error>".to_owned();
     element(&mut xml, "Code", error.code);
@@ -205,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_arn_names_a_bucket_and_nothing_else() {
+    fn only_bucket_arns_are_accepted() {
         for (arn, name) in [
             ("arn%3Aaws%3As3%3A%3A%3Aphotos", Some("photos")),
             ("arn:aws-cn:s3:::photos", Some("photos")),

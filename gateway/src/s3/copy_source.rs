@@ -1,4 +1,5 @@
-//! `x-amz-copy-source`: `bucket/key`, percent-encoded, with or without a leading slash, perhaps with `?versionId=…`.
+//! `x-amz-copy-source`: `bucket/key`, percent-encoded, with an optional leading slash and an
+//! optional `?versionId=…`.
 //!
 //! s3s parses it, too, but accepts neither every bucket name nor non-ASCII keys. It gets a placeholder.
 
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_is_read_however_clients_write_it() {
+    fn copy_source_is_parsed_in_every_form_that_clients_send() {
         for (text, key, version) in [
             ("/bucket/a%20b", "a b", None),
             ("bucket/dir/ä+%2B", "dir/ä++", None),

@@ -1,10 +1,11 @@
-//! CORS: documents of rules, preflight requests (OPTIONS), and the headers that other answers need.
+//! CORS: rule documents, preflight requests (OPTIONS), and the headers added to other responses.
 //!
-//! Where a bucket has no rules, and on paths without a bucket, the server's own rule counts: the setting `cors-origins`. The console of this
-//! server may ask for everything, whatever the rules say: its requests are signed for whoever has signed in there.
+//! For buckets without rules and paths without a bucket, the server's own rule applies (the
+//! `cors-origins` setting). This server's console is always allowed, regardless of the rules,
+//! because its requests are signed for the signed-in user.
 //!
-//! Always true: a request without `Origin` needs nothing of this. A preflight request needs no signature, because browsers
-//! send none, and learns only what the rules allow.
+//! Always true: a request without `Origin` is unaffected. A preflight request needs no signature,
+//! because browsers do not send one, and reveals only what the rules allow.
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
@@ -127,16 +128,16 @@ fn text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
     value.filter(|value| !value.is_empty())
 }
 
-/// What the server itself allows to pages.
+/// The server's own CORS settings.
 pub struct ServerRules {
-    /// Where a bucket has none.
+    /// The rules for buckets that have none.
     pub rules: Vec<CorsRule>,
-    /// `None`: there is none.
+    /// `None` if the server has no console.
     pub console: Option<Address>,
 }
 
 impl ServerRules {
-    /// The rule for the console, if the page is its own.
+    /// The rule for the console, if the request comes from the console's origin.
     fn for_console(&self, headers: &HeaderMap) -> Option<CorsRule> {
         let host = text(headers, HOST)?;
         let console = self.console.as_ref()?.beside(host)?;
@@ -229,7 +230,7 @@ async fn rules_for(
 ) -> Result<Vec<CorsRule>, OpError> {
     let own = match bucket {
         Some(name) => match ops::cors_rules(ctx, access_key, name).await {
-            // A page may create it.
+            // The page may be about to create the bucket.
             Err(OpError::NoSuchBucket { .. }) if !server.is_empty() => Vec::new(),
             found => found?,
         },
@@ -238,7 +239,8 @@ async fn rules_for(
     Ok(if own.is_empty() { server.to_vec() } else { own })
 }
 
-/// Headers of answers that pages may read under the server's rule: those that S3's SDKs use, and where the browser allows it, all.
+/// The response headers exposed by the server's rule: those that S3 SDKs use, plus all others if
+/// the browser supports the wildcard.
 const EXPOSED: [&str; 9] = [
     "ETag",
     "Last-Modified",
@@ -251,12 +253,12 @@ const EXPOSED: [&str; 9] = [
     "*",
 ];
 
-/// The server's rule for pages of these origins; none without origins.
+/// The server's rule for these origins. Empty if there are no origins.
 pub fn rules_of_server(origins: &[String]) -> Vec<CorsRule> {
     if origins.is_empty() {
         return Vec::new();
     }
-    // Browsers write origins in lower case, without a slash at the end.
+    // Browsers send origins in lowercase, without a trailing slash.
     let written = |origin: &String| origin.trim_end_matches('/').to_ascii_lowercase();
     vec![CorsRule {
         origins: origins.iter().map(written).collect(),
@@ -269,10 +271,10 @@ pub fn rules_of_server(origins: &[String]) -> Vec<CorsRule> {
     }]
 }
 
-/// Adds the CORS headers to the answer, if a rule allows the page.
+/// Adds the CORS headers to the response if a rule allows the origin.
 ///
-/// This is a second look-up of the bucket. A call that was refused before it looked the bucket up needs the headers, too:
-/// without them the page could not read the error.
+/// This looks up the bucket a second time, because a call that was rejected before its own lookup
+/// also needs the headers. Without them the page could not read the error.
 pub async fn add_headers(
     ctx: &OpContext,
     server: &ServerRules,
@@ -300,7 +302,7 @@ pub async fn add_headers(
     }
 }
 
-/// A request from a page: what is needed of it when its answer is ready.
+/// The parts of a cross-origin request that are needed once its response is ready.
 pub struct PageRequest {
     method: http::Method,
     path: String,
@@ -309,7 +311,7 @@ pub struct PageRequest {
 }
 
 impl PageRequest {
-    /// `None`: it has no `Origin`.
+    /// Returns `None` if the request has no `Origin`.
     pub fn of(parts: &Parts) -> Option<PageRequest> {
         let origin = parts.headers.get(ORIGIN)?;
         let mut headers = HeaderMap::with_capacity(2);

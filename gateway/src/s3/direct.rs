@@ -1,7 +1,9 @@
-//! GET, HEAD, PUT and DELETE of an object, without s3s: it would parse them a second time.
+//! A fast path for object GET, HEAD, PUT and DELETE that bypasses s3s, which would parse the
+//! request a second time.
 //!
-//! Always true: only a signed request without parameters, whose names are valid, comes this way. It takes the same route and the same
-//! function as through s3s, which has all other requests and words all refusals of names.
+//! Always true: only signed requests with valid names and no parameters take this path. They use
+//! the same route and handler as they would through s3s, which handles all other requests and
+//! produces all errors for invalid names.
 
 use http::header::HOST;
 use http::{Method, StatusCode};
@@ -33,7 +35,7 @@ pub struct Direct {
 }
 
 impl Direct {
-    /// `request`: what s3s would get.
+    /// `request` is the request that s3s would receive.
     pub fn of(request: &HttpRequest, call: &Call, hosts: &Hosts) -> Option<Direct> {
         let (operation, name) = match *request.method() {
             Method::GET => (Operation::Get, "GetObject"),
@@ -42,7 +44,7 @@ impl Direct {
             Method::DELETE => (Operation::Delete, "DeleteObject"),
             _ => return None,
         };
-        // AWS's SDKs add `x-id`. Another header than the host means a copy or a document.
+        // AWS SDKs add `x-id`. Any header besides the host indicates a copy or an XML body.
         let mut query = call.query.iter();
         let is_plain = query.all(|(key, value)| key == "x-id" && value == name);
         if !is_plain || request.headers().len() != 1 || call.caller.role == Role::Nobody {
@@ -61,7 +63,7 @@ impl Direct {
         }
     }
 
-    /// An error and a body are left in `call`, as with s3s.
+    /// Leaves any error and the body in `call`, as with s3s.
     pub async fn answer(self, ctx: &OpContext, call: &Call) -> HttpResponse {
         let mut response = HttpResponse::default();
         if let Err(error) = self.run(ctx, call, &mut response).await {
@@ -78,7 +80,7 @@ impl Direct {
     ) -> Result<(), WireError> {
         take_route(call, self.name)?;
         let Direct { bucket, key, .. } = self;
-        // Boxed, so that the future of a request is not as long as the longest of them.
+        // Boxed, so that every request's future is not as large as the largest handler's.
         *response.headers_mut() = match self.operation {
             Operation::Get => {
                 let input = GetObjectInput {

@@ -1,7 +1,7 @@
-//! Translates server-side encryption: headers of requests and answers.
+//! Translates the server-side encryption headers of requests and responses.
 //!
-//! Always true: an encryption header takes effect or is refused by name. On a call that cannot have it (such as a GET) it is
-//! a bad request, as in S3.
+//! Always true: an encryption header either takes effect or is rejected with an error that names
+//! it. As in S3, using one on a call that does not support it, such as a GET, is a bad request.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -28,14 +28,16 @@ const SOURCE_CUSTOMER: [&str; 3] = [
     "x-amz-copy-source-server-side-encryption-customer-key-md5",
 ];
 
-/// Known headers with the prefix `x-amz-server-side-encryption`. Others are features that minikv does not have.
+/// Whether a header with the prefix `x-amz-server-side-encryption` is known. Others belong to
+/// unsupported features.
 pub fn is_known(name: &str) -> bool {
     [METHOD, KMS_KEY, KMS_CONTEXT, BUCKET_KEY].contains(&name)
         || CUSTOMER.contains(&name)
         || SOURCE_CUSTOMER.contains(&name)
 }
 
-/// Whether there is any encryption header. One pass over the names is cheaper than a look-up of each.
+/// Whether there is any encryption header. One pass over the names is cheaper than a lookup of
+/// each.
 fn is_mentioned(headers: &HeaderMap) -> bool {
     headers.keys().any(|name| {
         let name = name.as_str();
@@ -43,7 +45,7 @@ fn is_mentioned(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Whether a request has a client's key, which needs TLS.
+/// Whether a request includes a client key, which requires TLS.
 pub fn brings_key(headers: &HeaderMap) -> bool {
     is_mentioned(headers)
         && CUSTOMER
@@ -52,7 +54,7 @@ pub fn brings_key(headers: &HeaderMap) -> bool {
             .any(|name| headers.contains_key(*name))
 }
 
-/// The error for a client's key without TLS.
+/// The error for a client key sent without TLS.
 pub fn insecure() -> WireError {
     WireError::invalid(
         "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection.",
@@ -81,7 +83,7 @@ impl From<EncryptionError> for WireError {
             } => WireError::bad("KMS.NotFoundException", message)
                 .detail("KeyId", name)
                 .detail("MasterKey", id.to_string()),
-            // Only the operator can repair this, so it is a 500.
+            // Only the operator can fix this, so it is a 500.
             EncryptionError::MasterMissing { id, name: None } => {
                 WireError::new("InternalError", StatusCode::INTERNAL_SERVER_ERROR, message)
                     .detail("MasterKey", id.to_string())
@@ -106,7 +108,8 @@ fn key_of(call: &Call, names: [&'static str; 3]) -> Result<Option<CustomerKey>, 
     })
 }
 
-/// The client's key on a call that reads an object or writes a part. Other encryption headers are refused there.
+/// The client key for a call that reads an object or writes a part. Such calls reject all other
+/// encryption headers.
 pub fn customer_key(call: &Call) -> Result<Option<CustomerKey>, WireError> {
     if !is_mentioned(&call.headers) {
         return Ok(None);
@@ -125,7 +128,7 @@ pub fn source_key(call: &Call) -> Result<Option<CustomerKey>, WireError> {
     key_of(call, SOURCE_CUSTOMER)
 }
 
-/// The encryption that a write asks for.
+/// The encryption that a write requests.
 pub fn asked(call: &Call) -> Result<Asked, WireError> {
     if !is_mentioned(&call.headers) {
         return Ok(Asked::Nothing);
@@ -187,7 +190,7 @@ fn context(text: &str) -> Result<String, WireError> {
     let read = || -> Option<String> {
         let text = String::from_utf8(BASE64.decode(text).ok()?).ok()?;
         let pairs: std::collections::BTreeMap<String, String> = serde_json::from_str(&text).ok()?;
-        // Normalised: sorted and without spaces.
+        // Normalized: sorted and without spaces.
         serde_json::to_string(&pairs).ok()
     };
     read().ok_or_else(|| {
@@ -198,7 +201,7 @@ fn context(text: &str) -> Result<String, WireError> {
     })
 }
 
-/// Encryption headers of an answer.
+/// Adds the encryption headers to a response.
 pub fn tell(out: &mut HeaderMap, guard: Option<&Guard>, call: &Call) {
     let Some(guard) = guard else { return };
     if let Some(method) = guard.name() {
@@ -213,7 +216,7 @@ pub fn tell(out: &mut HeaderMap, guard: Option<&Guard>, call: &Call) {
             }
         }
         Guard::Customer => {
-            // The MD5 of the key was verified before. CompleteMultipartUpload may leave it out.
+            // The key's MD5 was verified earlier. CompleteMultipartUpload may omit it.
             if let Some(md5) = call.header(CUSTOMER[2]) {
                 header(out, CUSTOMER[0], "AES256");
                 header(out, CUSTOMER[2], md5);
@@ -222,7 +225,7 @@ pub fn tell(out: &mut HeaderMap, guard: Option<&Guard>, call: &Call) {
     }
 }
 
-/// As `answer`, and the context of SSE-KMS, which only answers to writes have.
+/// Like `tell`, plus the SSE-KMS context, which only responses to writes include.
 pub fn tell_writer(out: &mut HeaderMap, guard: Option<&Guard>, call: &Call) {
     tell(out, guard, call);
     if let Some(Guard::Kms(kms)) = guard

@@ -1,4 +1,4 @@
-//! Parses `multipart/form-data` of browsers in one pass: first the fields, then the file as a stream.
+//! Parses browser `multipart/form-data` in one pass: first the fields, then the file as a stream.
 //!
 //! ```text
 //!   --B CRLF head CRLF CRLF value CRLF --B CRLF … head of "file" CRLF CRLF bytes … CRLF --B-- CRLF
@@ -20,13 +20,13 @@ use crate::store::payload::{PayloadError, Source};
 
 /// S3's limit on everything before the file.
 pub const MAX_FIELDS: usize = 20 << 10;
-/// Longest rest after the file. It is read and dropped, so that the connection can be used again.
+/// The maximum data after the file. It is read and discarded so that the connection can be reused.
 const MAX_TAIL: u64 = 64 << 10;
 
 /// Everything before the file.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Fields {
-    /// Lower-case names and values, in order.
+    /// Lowercase names and their values, in request order.
     pub fields: Vec<(String, String)>,
     /// The file's name.
     pub filename: String,
@@ -39,7 +39,7 @@ pub enum FormError {
     #[error("Your POST request fields preceding the upload file were too large.")]
     FieldsTooLarge,
     #[error(
-        "The form's field {0} is not in UTF-8. Put <meta charset=\"utf-8\"> into the page's head, and save the page as UTF-8."
+        "The form's field {0} is not in UTF-8. Add <meta charset=\"utf-8\"> to the page's head and save the page as UTF-8."
     )]
     NotText(String),
     /// There is no file.
@@ -49,7 +49,8 @@ pub enum FormError {
 
 pub struct Form {
     inner: Option<ClientBody>,
-    /// `CRLF --B`. A CRLF is put before the body, so that the first delimiter is like the others.
+    /// `CRLF --B`. A CRLF is prepended to the body so that the first delimiter looks like the
+    /// others.
     delimiter: Vec<u8>,
     held: BytesMut,
     leftover: Leftover,
@@ -124,7 +125,7 @@ impl Form {
         self.length = length;
     }
 
-    /// The bytes before the next `end`. Consumes `end`, too.
+    /// Returns the bytes before the next `end`, and consumes `end`.
     async fn take_until(&mut self, end: &[u8], room: &mut usize) -> Result<BytesMut, FormError> {
         loop {
             if let Some(at) = find(&self.held, end) {
@@ -140,7 +141,7 @@ impl Form {
             }
             match std::future::poll_fn(|cx| self.poll_wire(cx)).await {
                 Some(piece) => self.held.extend_from_slice(&piece?),
-                // A form without a file ends with `--`, perhaps without a line end.
+                // A form without a file ends with `--`, possibly without a line ending.
                 None if self.held.trim_ascii() == b"--" => return Err(FormError::NoFile),
                 None => return Err(PayloadError::Form.into()),
             }
@@ -171,7 +172,7 @@ impl Form {
 }
 
 struct Head {
-    /// Lower-case.
+    /// Lowercase.
     name: String,
     filename: Option<String>,
 }
@@ -193,7 +194,7 @@ fn read_head(bytes: &[u8]) -> Result<Head, FormError> {
     })
 }
 
-/// The value of a parameter. Browsers write a quote within one as `%22`, curl as `\"`.
+/// The value of a parameter. Browsers escape a quote inside it as `%22`, and curl as `\"`.
 fn parameter(text: &str, wanted: &str) -> Option<String> {
     let mut rest = text;
     loop {
@@ -337,9 +338,9 @@ mod tests {
     }
 
     proptest! {
-        /// However the network cuts a form, its file comes out byte for byte.
+        /// The file is reproduced exactly, however the network splits the form.
         #[test]
-        fn a_file_comes_out_as_it_went_in(file in proptest::collection::vec(prop_oneof![Just(b'\r'), Just(b'\n'), Just(b'-'), Just(b'B'), any::<u8>()], 0..200), piece in 1_usize..40) {
+        fn file_round_trips_for_any_split(file in proptest::collection::vec(prop_oneof![Just(b'\r'), Just(b'\n'), Just(b'-'), Just(b'B'), any::<u8>()], 0..200), piece in 1_usize..40) {
             prop_assume!(find(&file, b"\r\n--B").is_none());
             let (fields, read) = read(form(&whole("k", &file), piece), None).unwrap();
             prop_assert_eq!(read, file);
@@ -347,15 +348,15 @@ mod tests {
             prop_assert_eq!(fields.filename, "a \"b\".txt");
         }
 
-        /// No bytes make the reader do anything but answer.
+        /// Arbitrary input never makes the parser panic or hang.
         #[test]
-        fn rubbish_is_an_error(body in proptest::collection::vec(any::<u8>(), 0..100), piece in 1_usize..9) {
+        fn garbage_is_an_error(body in proptest::collection::vec(any::<u8>(), 0..100), piece in 1_usize..9) {
             prop_assert!(read(form(&body, piece), None).is_err());
         }
     }
 
     #[test]
-    fn a_form_that_breaks_off_is_no_shorter_file() {
+    fn truncated_form_is_an_error_not_a_shorter_file() {
         let body = whole("k", b"file");
         for cut in 1..body.len() - 4 {
             assert!(read(form(&body[..cut], 7), None).is_err(), "cut at {cut}");
@@ -368,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_keeps_to_its_length_and_the_fields_to_20_kib() {
+    fn file_length_and_field_size_limits_are_enforced() {
         let limited =
             |least, most| read(form(&whole("k", b"12345"), 3), Some(Length { least, most }));
         assert!(limited(5, 5).is_ok());
@@ -391,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn boundaries_are_read_as_clients_write_them() {
+    fn boundary_is_parsed_in_the_forms_that_clients_send() {
         for (text, found) in [
             ("multipart/form-data; boundary=abc", Some("abc")),
             (

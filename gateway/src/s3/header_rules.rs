@@ -1,13 +1,13 @@
-//! Headers that are refused, whoever sends them.
+//! Header checks that apply to every caller.
 //!
 //! ```text
 //!   before the signature is verified      too large, repeated, two lengths           (check)
-//!   after it                              repeated lists become one                  (join)
-//!                                         asks for a feature that is missing         (check_supported)
+//!   after it                              repeated lists are joined                  (join)
+//!                                         requests an unsupported feature            (check_supported)
 //! ```
-//! Always true: a header that would change what is stored, or who may read it, takes effect or is refused by name. A known header
-//! with a value that minikv cannot honour is a 400, because some SDKs repeat every 5xx; a header that minikv does not know is a 501,
-//! as in S3.
+//! Always true: a header that would change what is stored, or who may read it, either takes effect
+//! or is rejected with an error that names it. A known header with an unsupported value is a 400,
+//! because some SDKs retry every 5xx. An unknown header is a 501, as in S3.
 
 use http::header::{
     AUTHORIZATION, CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE, DATE, EXPIRES, HOST,
@@ -47,8 +47,8 @@ const LISTS: [&str; 2] = [
     "x-amz-optional-object-attributes",
 ];
 
-/// What a header adds to the size of a request. `Authorization` names every header again, and S3 counts user metadata without their
-/// prefix: their number does not matter.
+/// A header's contribution to the request size. `Authorization` repeats every header name, and S3
+/// counts user metadata without its prefix, so the number of metadata headers does not matter.
 fn size(name: &HeaderName, value: &HeaderValue) -> usize {
     if *name == AUTHORIZATION {
         return 0;
@@ -57,8 +57,8 @@ fn size(name: &HeaderName, value: &HeaderValue) -> usize {
     name.strip_prefix(METADATA).unwrap_or(name).len() + value.len()
 }
 
-/// The first value of a header, by its lower-case name. Most names that are asked for are not there, and to compare one with a request's
-/// few costs less than `HeaderMap::get` takes to check and hash it.
+/// Returns the first value of a header, given its lowercase name. Most lookups miss, and comparing
+/// against a request's few names is cheaper than the validation and hashing in `HeaderMap::get`.
 pub fn find<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a HeaderValue> {
     debug_assert!(
         !name.bytes().any(|byte| byte.is_ascii_uppercase()),
@@ -67,7 +67,7 @@ pub fn find<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a HeaderValue> {
     headers.get(headers.keys().find(|sent| sent.as_str() == name)?)
 }
 
-/// Checks the form of the headers.
+/// Checks that the headers are well-formed.
 pub fn check(headers: &HeaderMap) -> Result<(), WireError> {
     let bytes: usize = headers.iter().map(|(name, value)| size(name, value)).sum();
     if bytes > MAX_HEADER_BYTES {
@@ -100,7 +100,7 @@ pub fn check(headers: &HeaderMap) -> Result<(), WireError> {
     Ok(())
 }
 
-/// Makes one header of each that is repeated, with commas between the values, as S3 reads them.
+/// Joins the values of each repeated header with commas, as S3 does.
 pub fn join(headers: &mut HeaderMap) {
     if headers.len() == headers.keys_len() {
         return;
@@ -115,14 +115,14 @@ pub fn join(headers: &mut HeaderMap) {
         if values.len() < 2 {
             continue;
         }
-        // Values of headers stay valid with a comma between them.
+        // Joining valid header values with a comma keeps them valid.
         if let Ok(joined) = HeaderValue::from_bytes(&values.join(&b","[..])) {
             headers.insert(name, joined);
         }
     }
 }
 
-/// Refuses headers that ask for features minikv does not have. Unknown headers are ignored.
+/// Rejects headers that request features minikv does not support. Unknown headers are ignored.
 pub fn check_supported(headers: &HeaderMap) -> Result<(), WireError> {
     for (name, value) in headers {
         minio::check_header(name.as_str(), value.as_bytes())?;
@@ -138,7 +138,7 @@ pub fn check_supported(headers: &HeaderMap) -> Result<(), WireError> {
         }
         let value = value.as_bytes();
         let shown = || format!("{name}: {}", String::from_utf8_lossy(value));
-        // Whether the bucket allows it is known when it is found.
+        // Whether the bucket allows it is checked after the bucket lookup.
         if rest == "acl" && !acl::is_known(value) {
             return Err(acl::unknown(&shown()));
         }
@@ -153,7 +153,7 @@ pub fn check_supported(headers: &HeaderMap) -> Result<(), WireError> {
             _ => true,
         };
         if !is_known {
-            // The value may be a key.
+            // Omit the value, which may be a key.
             return Err(WireError::not_implemented(&format!("the header {name}")));
         }
         let is_supported = match rest {
@@ -189,9 +189,9 @@ mod tests {
         headers
     }
 
-    /// The limit itself is taken, one byte more is not.
+    /// The limit itself is accepted, but one more byte is not.
     #[test]
-    fn headers_have_at_most_8_kib() {
+    fn headers_are_limited_to_8_kib() {
         let value = |len: usize| "v".repeat(len - "x-pad".len());
         assert_eq!(
             check(&headers(&[("x-pad", &value(MAX_HEADER_BYTES))])),
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_with_one_value_is_not_sent_twice() {
+    fn repeated_single_value_header_is_rejected() {
         for name in [
             "host",
             "content-length",
@@ -253,9 +253,10 @@ mod tests {
         assert_eq!(twice.len(), 4);
     }
 
-    /// 2 KB of user metadata in many headers are less than 8 KB, whatever their prefixes and the signature add.
+    /// 2 KB of user metadata split over many headers stays under 8 KB, whatever their prefixes and
+    /// the signature add.
     #[test]
-    fn the_number_of_headers_does_not_matter() {
+    fn number_of_metadata_headers_does_not_matter() {
         let mut many = HeaderMap::new();
         for number in 0..500 {
             let name = HeaderName::try_from(format!("x-amz-meta-{number}")).unwrap();
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn two_lengths_are_refused() {
+    fn content_length_with_transfer_encoding_is_rejected() {
         assert!(
             check(&headers(&[
                 ("content-length", "1"),
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_we_do_not_do_is_refused_with_its_name() {
+    fn unsupported_header_is_rejected_and_named() {
         const ACL: &str = "AccessControlListNotSupported";
         for (name, value, code) in [
             ("x-amz-acl", "aws-exec-read", ACL),
@@ -311,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_says_nothing_new_is_taken() {
+    fn supported_and_harmless_headers_are_accepted() {
         let harmless = headers(&[
             ("x-amz-acl", "private"),
             ("x-amz-tagging", ""),

@@ -1,4 +1,4 @@
-//! Translates headers: of requests into the types of `ops`, of objects into headers of answers.
+//! Translates request headers into `ops` types, and objects into response headers.
 
 use http::header::{
     ACCEPT_RANGES, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
@@ -118,7 +118,7 @@ pub fn source_conditions(call: &Call) -> Result<ReadConditions, WireError> {
     })
 }
 
-/// `If-*` of a write. S3 has only conditions on ETags here.
+/// `If-*` of a write. S3 supports only ETag conditions here.
 pub fn write_conditions(call: &Call) -> Result<Conditions, WireError> {
     Ok(Conditions {
         if_match: etags(call, "if-match")?.map(EtagList::strong_values),
@@ -147,13 +147,13 @@ pub fn delete_conditions(call: &Call) -> Result<Conditions, WireError> {
     })
 }
 
-/// `x-amz-checksum-algorithm`. Unknown ones were refused before.
+/// `x-amz-checksum-algorithm`. Unknown values were rejected earlier.
 pub fn algorithm(call: &Call) -> Option<Algorithm> {
     call.header("x-amz-checksum-algorithm")
         .and_then(Algorithm::by_name)
 }
 
-/// `x-amz-checksum-type`. Unknown ones were refused before.
+/// `x-amz-checksum-type`. Unknown values were rejected earlier.
 pub fn checksum_kind(call: &Call) -> Option<Kind> {
     call.header("x-amz-checksum-type").and_then(Kind::by_name)
 }
@@ -166,13 +166,14 @@ pub fn directive(call: &Call, name: &'static str) -> Result<Directive, WireError
     }
 }
 
-/// Headers of the answer to a GET or HEAD.
+/// The response headers for a GET or HEAD.
 pub fn of_object(call: &Call, head: &ObjectHead) -> Result<HeaderMap, WireError> {
     let mut out = HeaderMap::with_capacity(16);
     let stored = &head.record.headers;
     stored.write_to(&mut out);
     let mut put = |name: HeaderName, value: &str| {
-        // Stored values were valid header values. One that is not is left out, so that it cannot add headers.
+        // Stored values were valid header values. Omit any that is not, to prevent header
+        // injection.
         if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             out.insert(name, value);
         }
@@ -258,7 +259,7 @@ fn wants_checksum(call: &Call) -> bool {
         .is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED"))
 }
 
-/// A checksum in the headers of an answer to a write.
+/// Adds a checksum to the response headers of a write.
 pub fn of_checksum(out: &mut HeaderMap, checksum: &Checksum) {
     if let Ok(value) = HeaderValue::try_from(checksum.text()) {
         out.insert(HeaderName::from_static(checksum.algorithm.header()), value);

@@ -1,12 +1,13 @@
 //! The domains of this server, and the bucket in a `Host` header (virtual-host style).
 //!
-//! `photos.s3.example.org` is bucket `photos` if `s3.example.org` is one of the domains. A host outside of all domains names
-//! no bucket. `localhost` is always a domain, so that `photos.localhost:9000` works without settings.
+//! `photos.s3.example.org` is bucket `photos` if `s3.example.org` is one of the domains. A host
+//! outside all domains has no bucket. `localhost` is always a domain, so `photos.localhost:9000`
+//! works without configuration.
 
 use s3s::S3Result;
 use s3s::host::{S3Host, VirtualHost};
 
-/// Lower-case, without ports.
+/// The domains are lowercase and have no ports.
 #[derive(Clone, Debug)]
 pub struct Hosts {
     domains: Vec<String>,
@@ -21,7 +22,7 @@ impl Hosts {
             .map(|domain| domain.to_ascii_lowercase())
             .collect();
         domains.push("localhost".to_owned());
-        // The longest matching domain counts: one may be part of another.
+        // The longest matching domain wins, because one may be a suffix of another.
         domains.sort_by_key(|domain| std::cmp::Reverse(domain.len()));
         Hosts { domains, https }
     }
@@ -31,7 +32,7 @@ impl Hosts {
         if self.https { "https" } else { "http" }
     }
 
-    /// The bucket that a `Host` header names.
+    /// The bucket in a `Host` header.
     pub fn bucket(&self, host: &str) -> Option<String> {
         let name = match host.rsplit_once(':') {
             Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
@@ -68,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_are_found_in_hosts_of_our_domains_only() {
+    fn bucket_is_extracted_only_for_configured_domains() {
         let hosts = Hosts::new(
             &["S3.example.org".to_owned(), "example.org".to_owned()],
             true,

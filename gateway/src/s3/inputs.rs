@@ -1,12 +1,13 @@
-//! Every header, query parameter and form field that S3 has, and what it means without a value.
+//! Every S3 header, query parameter and form field, and what an empty value means for each.
 //!
-//! Templates and SDKs send `x-amz-security-token:` or `?prefix=` when they have nothing to say. That counts as not sent, unless
-//! something that is written, deleted or protected may depend on the value: an empty `versionId` could delete another version than
-//! was meant.
+//! Templates and SDKs send `x-amz-security-token:` or `?prefix=` when they have no value. That is
+//! treated as absent, unless the value could affect what is written, deleted or protected: an empty
+//! `versionId` could delete the wrong version.
 //!
-//! Always true: the signature is verified before, over what was sent.
+//! Always true: the signature is verified first, over the request as it was sent.
 //!
-//! Not in the tables: `x-amz-meta-*`, whose empty values are stored, and the headers of WriteGetObjectResponse.
+//! Not in the tables: `x-amz-meta-*`, whose empty values are stored, and the headers of
+//! WriteGetObjectResponse.
 
 use http::HeaderMap;
 
@@ -20,11 +21,11 @@ pub enum Empty {
     Absent,
     /// A bad request.
     Refused,
-    /// What any other value means: it is judged where it is read.
+    /// Treated like any other value, and validated where it is used.
     Value,
 }
 
-/// Lower-case, sorted.
+/// Lowercase and sorted.
 pub const HEADERS: [(&str, Empty); 97] = [
     ("cache-control", Absent),
     ("content-disposition", Absent),
@@ -134,7 +135,7 @@ pub const HEADERS: [(&str, Empty); 97] = [
     ("x-amz-write-offset-bytes", Refused),
 ];
 
-/// Of the query, sorted. Sub-resources such as `?acl` have no value.
+/// Query parameters, sorted. Sub-resources such as `?acl` have no value.
 pub const PARAMETERS: [(&str, Empty); 83] = [
     ("abac", Value),
     ("accelerate", Value),
@@ -221,7 +222,7 @@ pub const PARAMETERS: [(&str, Empty); 83] = [
     ("website", Value),
 ];
 
-/// Of a form, besides those that are named like a header. Lower-case, sorted.
+/// Form fields, other than those named like a header. Lowercase and sorted.
 pub const FIELDS: [(&str, Empty); 13] = [
     ("acl", Absent),
     ("awsaccesskeyid", Absent),
@@ -249,11 +250,12 @@ pub fn parameter(name: &str) -> Option<Empty> {
 }
 
 fn refused(kind: &str, name: &str) -> WireError {
-    let message = format!("The {kind} {name} is empty. Leave it out, or give it a value.");
+    let message = format!("The {kind} {name} is empty. Omit it or give it a value.");
     WireError::bad("InvalidArgument", message).detail("ArgumentName", name)
 }
 
-/// Removes headers and parameters whose empty value says nothing; refuses those that need one.
+/// Removes empty headers and parameters that count as absent, and rejects those that require a
+/// value.
 pub fn settle(headers: &mut HeaderMap, query: &mut Vec<(String, String)>) -> Result<(), WireError> {
     let is_empty = |value: &[u8]| value.trim_ascii().is_empty();
     let mut absent = Vec::new();
@@ -279,12 +281,13 @@ pub fn settle(headers: &mut HeaderMap, query: &mut Vec<(String, String)>) -> Res
     Ok(())
 }
 
-/// Removes a form's fields whose empty value says nothing; refuses those that need one. Names are lower-case.
+/// Removes empty form fields that count as absent, and rejects those that require a value. Names
+/// are lowercase.
 pub fn settle_form(fields: &mut Vec<(String, String)>) -> Result<(), WireError> {
     let of = |name: &str| find(&FIELDS, name).or_else(|| find(&HEADERS, name));
     for (name, value) in &*fields {
         if value.trim().is_empty() && of(name) == Some(Refused) {
-            return Err(refused("form's field", name));
+            return Err(refused("form field", name));
         }
     }
     fields.retain(|(name, value)| !value.trim().is_empty() || of(name) != Some(Absent));
@@ -299,7 +302,7 @@ mod tests {
     use http::HeaderValue;
 
     #[test]
-    fn the_tables_are_sorted_and_single() {
+    fn tables_are_sorted_and_have_no_duplicates() {
         for table in [&HEADERS[..], &PARAMETERS, &FIELDS] {
             assert!(table.windows(2).all(|pair| pair[0].0 < pair[1].0));
         }
@@ -317,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_value_is_absent_or_refused_as_the_table_says() {
+    fn empty_value_is_dropped_or_rejected_according_to_the_table() {
         for (name, empty) in HEADERS {
             let mut headers = HeaderMap::new();
             headers.insert(name, HeaderValue::from_static(""));

@@ -20,12 +20,12 @@ impl From<LabelError> for WireError {
     }
 }
 
-/// What a write says of its object.
+/// The labels that a write requests.
 pub fn asked(call: &Call) -> Result<Labels, WireError> {
     Ok(Labels::new(call.header(CLASS), call.header(REDIRECT))?)
 }
 
-/// Headers of the answer to a GET or HEAD.
+/// Adds the labels to the response headers of a GET or HEAD.
 pub fn tell(out: &mut HeaderMap, labels: &Labels) {
     if let Some(class) = labels.special_class() {
         header(out, CLASS, class);

@@ -1,15 +1,17 @@
-//! ListenBucketNotification, an extension of MinIO: a bucket's events as they come. `mc watch` uses it.
+//! ListenBucketNotification, a MinIO extension that streams a bucket's events. `mc watch` uses it.
 //!
 //! ```text
 //!   GET /photos?events=s3:ObjectCreated:*&events=s3:ObjectRemoved:*&prefix=2026/&suffix=.jpg&ping=10
-//!   {"Records":[{"eventName":"s3:ObjectCreated:Put",…}]}              a line for each
+//!   {"Records":[{"eventName":"s3:ObjectCreated:Put",…}]}              one line per event
 //!   {"Records":[]}                                                     at least every 10 s, with `ping`; without it a space
 //! ```
-//! The protocol has no way to go on where a connection broke: what happens before the client is back is not told. The key-value API has one.
+//! The protocol cannot resume after a disconnect, so events that occur before the client reconnects
+//! are not sent. The key-value API can resume.
 //!
-//! Always true: events of a bucket are told to who may list it.
+//! Always true: a bucket's events are sent only to callers that may list it.
 //!
-//! Elsewhere: an event in S3's words (`object::s3_event`); when the answer ends (`ops::ObjectWatch`).
+//! Elsewhere: the S3 event format (`object::s3_event`); when the response ends
+//! (`ops::ObjectWatch`).
 
 use std::convert::Infallible;
 
@@ -36,10 +38,10 @@ use crate::object::s3_event::{EventName, KeyForm, S3Event, is_event};
 use crate::ops::{self, Changes, Endless, ObjectChange, OpContext, WatchObjects};
 use crate::tenancy::bucket::BucketRef;
 
-/// Whether a request listens to one bucket, or to all.
+/// Whether this is a listen request, for one bucket or for all.
 pub fn listens(parts: &Parts) -> bool {
     let query = parts.uri.query().unwrap_or_default();
-    // Every request passes here, and hardly any needs its query looked at.
+    // Every request passes through here, and very few need their query parsed.
     parts.method == Method::GET
         && query.contains("events")
         && query
@@ -47,14 +49,14 @@ pub fn listens(parts: &Parts) -> bool {
             .any(|one| one.split('=').next() == Some("events"))
 }
 
-/// Which events somebody listens to.
+/// The events that a client listens for.
 struct Wanted {
     events: Vec<String>,
     suffix: String,
     has_pings: bool,
 }
 
-/// An error: the request was not admitted.
+/// Fails if the request is not admitted.
 pub async fn answer(
     parts: Parts,
     leftover: &Leftover,
@@ -109,7 +111,7 @@ async fn begin(
     let told = stream::unfold(watch, move |mut watch| {
         let ctx = ctx.clone();
         async move {
-            // An error, too, ends the answer: the client asks again, and is told the reason.
+            // An error also ends the response. The client then reconnects and gets the reason.
             let changes = watch.next(&ctx).await.ok()??;
             Some((changes, watch))
         }
@@ -129,7 +131,7 @@ fn bucket_of(hosts: &Hosts, path: &str, call: &Call) -> Result<BucketRef, WireEr
     let place = front::place(hosts, call.headers.get(HOST), &path);
     if place != Place::Bucket {
         let message =
-            "ListenNotification is not implemented: name one bucket, as in mc watch ALIAS/BUCKET";
+            "ListenNotification is not implemented: specify one bucket, as in mc watch ALIAS/BUCKET";
         return Err(WireError::new(
             "NotImplemented",
             StatusCode::NOT_IMPLEMENTED,
@@ -141,7 +143,7 @@ fn bucket_of(hosts: &Hosts, path: &str, call: &Call) -> Result<BucketRef, WireEr
 }
 
 impl Wanted {
-    /// Also if none of the changes is wanted: so the connection is never silent for long.
+    /// Returns output even if no change matches, so that the connection is never idle for long.
     fn tell(&self, changes: &Changes, region: &str) -> Bytes {
         let mut lines = String::new();
         for found in &changes.changes {
@@ -157,7 +159,7 @@ impl Wanted {
         }
     }
 
-    /// `None`: it is not wanted.
+    /// Returns `None` if the change does not match the filter.
     fn record(&self, changes: &Changes, found: &ObjectChange, region: &str) -> Option<Value> {
         let name = EventName::of(&found.change).filter(|name| self.wants(*name))?;
         if !found.change.key.ends_with(self.suffix.as_bytes()) {
@@ -176,7 +178,8 @@ impl Wanted {
         Some(event.record(KeyForm::Plain))
     }
 
-    /// MinIO counts what a lifecycle rule deletes among what is removed, and `mc watch` has no other word for it.
+    /// MinIO reports lifecycle deletions as removals, and `mc watch` has no separate event name for
+    /// them.
     fn wants(&self, name: EventName) -> bool {
         let is_removed = matches!(
             name,

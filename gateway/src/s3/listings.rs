@@ -1,8 +1,9 @@
-//! Lists of objects and versions.
+//! Object and version listings.
 //!
-//! A page of a thousand lines is written straight from the store's rows into one buffer.
+//! A page of a thousand entries is written directly from the store's rows into one buffer.
 //!
-//! Always true: `IsTruncated`, `Name`, `Prefix` and `MaxKeys` are always there, because clients look for them.
+//! Always true: `IsTruncated`, `Name`, `Prefix` and `MaxKeys` are always present, because clients
+//! expect them.
 
 use std::borrow::Cow;
 
@@ -60,10 +61,10 @@ pub fn checksum(document: &mut Document, checksum: Option<(Algorithm, Kind)>) {
     }
 }
 
-/// Owners on a page. Mostly there is one, which is encoded once.
+/// The owners on a page. Usually there is only one, which is encoded once.
 struct Owners<'a> {
     ctx: &'a OpContext,
-    /// The bucket's owner, for lines without one.
+    /// The bucket's owner, for entries without their own.
     bucket: &'a str,
     last: Option<(Option<Bytes>, String)>,
 }
@@ -122,7 +123,7 @@ fn wants_details(call: &Call) -> bool {
     call.parameter("metadata") == Some("true")
 }
 
-/// In MinIO's form: an element for each header, and the tags as a query string.
+/// Uses MinIO's format: an element for each header, and the tags as a query string.
 fn details(document: &mut Document, listed: &ListedDetails) {
     if let Some(record) = &listed.record {
         document.inside("UserMetadata", |inner| {
@@ -282,7 +283,8 @@ pub async fn list_object_versions(
     let (next_key, next_version) = page
         .next
         .map_or((None, None), |(key, version)| (Some(key), version));
-    // Versions and delete markers must be in one common order: mc and minio-go rely on it.
+    // Versions and delete markers must be interleaved in a single order, which mc and minio-go rely
+    // on.
     let bytes = 1024 + page.versions.len() * 2 * LINE_BYTES;
     let mut document = Document::with_capacity("ListVersionsResult", bytes);
     document.element("Name", &input.bucket);

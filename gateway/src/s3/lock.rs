@@ -1,6 +1,7 @@
-//! Translates object lock: headers of requests and answers, documents of buckets and objects.
+//! Translates object lock: request and response headers, and the XML documents for buckets and
+//! objects.
 //!
-//! Always true: a lock header takes effect, or the request is refused.
+//! Always true: a lock header takes effect, or the request is rejected.
 
 use http::{HeaderMap, HeaderName, StatusCode};
 use minikv_core::env::clock;
@@ -27,13 +28,14 @@ pub fn is_known(name: &str) -> bool {
     [MODE, UNTIL, HOLD].contains(&name)
 }
 
-/// The first lock header, if there is one. One pass over the names is cheaper than a look-up of each.
+/// The first lock header, if there is one. One pass over the names is cheaper than a lookup of
+/// each.
 fn first(headers: &HeaderMap) -> Option<&HeaderName> {
     headers.keys().find(|name| is_known(name.as_str()))
 }
 
-/// Refuses lock headers on calls that do not create an object (parts of an upload, its completion): they would have no
-/// effect.
+/// Rejects lock headers on calls that do not create an object, such as uploading a part or
+/// completing an upload, where they would have no effect.
 pub fn check_place(operation: &str, headers: &HeaderMap) -> Result<(), WireError> {
     let makes_one = ["PutObject", "CopyObject", "CreateMultipartUpload"].contains(&operation);
     if makes_one {
@@ -72,7 +74,7 @@ impl From<LockError> for WireError {
     }
 }
 
-/// The lock that a write asks for.
+/// The lock that a write requests.
 pub fn asked(call: &Call) -> Result<Lock, WireError> {
     if first(&call.headers).is_none() {
         return Ok(Lock::default());
@@ -92,7 +94,7 @@ pub fn bypass(call: &Call) -> Result<bool, WireError> {
     }
 }
 
-/// Lock headers of an answer.
+/// Adds the lock headers to a response.
 pub fn tell(out: &mut HeaderMap, lock: &Lock) {
     if let Some(retention) = &lock.retention {
         header(out, MODE, lock::mode_name(retention.mode));

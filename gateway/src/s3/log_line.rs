@@ -1,13 +1,13 @@
-//! A line of a server access log, in AWS's format, which log analysers read.
+//! Formats a server access log line in AWS's format, which log analyzers can read.
 //!
 //! ```text
 //!   OWNER BUCKET [24/Dec/2026:10:00:00 +0000] 10.0.0.7 REQUESTER ID REST.GET.OBJECT a.jpg "GET /photos/a.jpg HTTP/1.1"
 //!     200 - 2662 2662 7 5 "-" "curl/8.5.0" - HOST-ID SigV4 CIPHER AuthHeader localhost:9000 TLSv1.3 - - -
 //! ```
 //! Always true:
-//! * it is one line, and has each field once: a client's quotes, backslashes, control characters and, outside of `User-Agent`, spaces are
-//!   percent-encoded;
-//! * it has no signature, session token or customer key (`object::redact`).
+//! * the result is one line with each field exactly once: quotes, backslashes, control characters
+//!   and (except in `User-Agent`) spaces from a client are percent-encoded;
+//! * it contains no signature, session token or customer key (`object::redact`).
 
 use std::fmt::{Display, Write};
 use std::net::IpAddr;
@@ -21,10 +21,10 @@ use crate::auth::claim;
 use crate::object::dates;
 use crate::object::redact::redact;
 
-/// Longer texts of clients are cut. A path and its query have up to 64 KiB.
+/// Longer client text is truncated. A path and its query can be up to 64 KiB.
 const MAX_TEXT: usize = 4 << 10;
 
-/// What a connection was encrypted with, in the words of AWS's logs.
+/// A connection's TLS parameters, named as in AWS's logs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Secured {
     /// `TLSv1.3`.
@@ -33,10 +33,10 @@ pub struct Secured {
     pub cipher: &'static str,
 }
 
-/// Everything but owner and name of the bucket. An empty text is written as `-`.
+/// All fields except the bucket's owner and name. An empty field is written as `-`.
 #[derive(Clone, Copy)]
 pub struct Line<'a> {
-    /// When the request came, in seconds since 1970.
+    /// When the request arrived, in seconds since 1970.
     pub at: u64,
     pub address: Option<IpAddr>,
     pub requester: &'a str,
@@ -44,16 +44,16 @@ pub struct Line<'a> {
     /// `REST.GET.OBJECT`.
     pub operation: &'a str,
     pub key: &'a str,
-    /// None: the line tells of a part of a request.
+    /// `None` if the line describes only part of a request.
     pub head: Option<Head<'a>>,
     pub status: Option<u16>,
     pub error: &'a str,
     pub sent: u64,
-    /// Of the object.
+    /// The object's size.
     pub size: Option<u64>,
-    /// Until the last byte of the answer was sent.
+    /// The time until the last byte of the response was sent.
     pub total: Option<Duration>,
-    /// Until the answer began.
+    /// The time until the response started.
     pub turn_around: Option<Duration>,
     pub version_id: &'a str,
     /// `x-amz-id-2`.
@@ -74,7 +74,7 @@ pub struct Head<'a> {
 }
 
 impl Line<'_> {
-    /// From its third field on. The first two are owner and name of the bucket.
+    /// Formats the line from its third field on. The first two are the bucket's owner and name.
     pub fn text(&self) -> String {
         let mut out = String::with_capacity(512);
         out.push('[');
@@ -186,7 +186,8 @@ fn cut(text: &str) -> &str {
     &text[..text.floor_char_boundary(MAX_TEXT)]
 }
 
-/// AWS's name of an operation. `api`: `GetObject`, or `Unknown` if the request was refused before its operation was found.
+/// AWS's name for an operation. `api` is a name such as `GetObject`, or `Unknown` if the request
+/// was rejected before its operation was identified.
 pub fn operation(api: &str, method: &Method, has_key: bool) -> String {
     let resource = match api {
         "CopyObject" => return "REST.COPY.OBJECT".to_owned(),
@@ -289,7 +290,7 @@ mod tests {
         }
     }
 
-    /// As log analysers do: words, texts in quotes, and a date in brackets.
+    /// Splits a line as log analyzers do: words, quoted strings and a date in brackets.
     fn fields(line: &str) -> Vec<&str> {
         let (mut fields, mut rest) = (Vec::new(), line);
         while !rest.is_empty() {
@@ -307,9 +308,9 @@ mod tests {
         fields
     }
 
-    /// Analysers know a field by its place.
+    /// Analyzers identify fields by position.
     #[test]
-    fn a_line_has_the_fields_of_aws() {
+    fn line_has_the_same_fields_as_aws() {
         let uri = "/photos/2026/a%20b.jpg?X-Amz-Date=1&X-Amz-Signature=5ec2e7";
         let uri = uri.parse().unwrap();
         let text = line(&uri, "https://example.org/", "curl/8.5.0").text();
@@ -334,9 +335,10 @@ mod tests {
         insta::assert_snapshot!(nothing.text(), @"[18/Nov/2026:11:06:40 +0000] - - 00000000000000AB REST.GET.OBJECT - - - - - - - - - - - - - - - - - - - -");
     }
 
-    /// A visitor sends quotes and line breaks to add a line that somebody else seems to have caused.
+    /// An attacker sends quotes and line breaks to forge a line that appears to come from another
+    /// user.
     #[test]
-    fn no_text_of_a_client_can_forge_a_line_or_a_field() {
+    fn client_text_cannot_forge_a_line_or_a_field() {
         let uri = "/photos/x\"y?a=b".parse().unwrap();
         let forged = "x\" - \\\"\r\nowner photos [18/Nov/2026:11:06:40 +0000] 1.2.3.4 - - \u{1b}[2J\u{85}\u{2028}é";
         let line = Line {
@@ -353,13 +355,13 @@ mod tests {
             "{text}"
         );
         assert!(!text.contains('\\'), "{text}");
-        // Amazon Athena's expression takes no space in a referer.
+        // Amazon Athena's regular expression does not allow a space in the referer.
         assert!(!fields(&text)[13].contains(' '), "{text}");
         assert!(fields(&text)[14].starts_with("\"x%22 - %5C%22%0D%0Aowner photos"));
     }
 
     #[test]
-    fn long_texts_are_cut() {
+    fn long_text_is_truncated() {
         let uri = "/".parse().unwrap();
         let long = "é".repeat(MAX_TEXT);
         let line = line(&uri, &long, &long);
@@ -367,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_have_the_names_of_aws() {
+    fn operations_use_aws_names() {
         for (api, method, has_key, name) in [
             ("GetObject", "GET", true, "REST.GET.OBJECT"),
             ("HeadObject", "HEAD", true, "REST.HEAD.OBJECT"),

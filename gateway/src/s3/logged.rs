@@ -1,6 +1,7 @@
-//! What server access logs learn of an S3 request: a line in the log of its bucket, and of a copy one in that of its source, too.
+//! Records an S3 request in server access logs: one line in its bucket's log and, for a copy, one
+//! in the source bucket's log.
 //!
-//! Where the bucket keeps no log, a request that found it costs nothing here.
+//! A request to a bucket without logging costs nothing here once the bucket has been resolved.
 
 use std::sync::Arc;
 
@@ -16,11 +17,11 @@ use crate::auth::principal::{Role, account_number};
 use crate::object::name::check_bucket_name;
 use crate::tenancy::audit::record::Traffic;
 
-/// What a line says of the answer.
+/// The response details that a log line needs.
 pub(super) struct Answered {
     status: StatusCode,
     host_id: Option<HeaderValue>,
-    /// Of the object, if the answer tells it.
+    /// The object's size, if the response includes it.
     size: Option<u64>,
 }
 
@@ -28,7 +29,8 @@ fn is_copy(api: &str) -> bool {
     matches!(api, "CopyObject" | "UploadPartCopy")
 }
 
-/// `None`: no log gets this request. Of one that was refused before its bucket was found, that is not known yet.
+/// Returns `None` if no log needs this request. For a request that was rejected before its bucket
+/// lookup, that is decided later.
 pub(super) fn answered<B>(
     who: Option<&Who>,
     api: &str,
@@ -58,7 +60,7 @@ fn object_size(answer: &HeaderMap) -> Option<u64> {
     }
 }
 
-/// The size of what a request uploaded.
+/// The size of the uploaded data.
 fn uploaded_size(caller: &Caller) -> Option<u64> {
     let headers = &caller.request().headers;
     let decoded = headers.get("x-amz-decoded-content-length");
@@ -66,7 +68,7 @@ fn uploaded_size(caller: &Caller) -> Option<u64> {
     len.to_str().ok()?.parse().ok()
 }
 
-/// The canonical id, or the ARN of a user of the directory.
+/// The canonical ID, or the ARN for a user in the directory.
 fn requester(caller: &Caller) -> String {
     match (&caller.member, caller.role) {
         (_, Role::Nobody) => String::new(),
@@ -79,7 +81,7 @@ fn requester(caller: &Caller) -> String {
 }
 
 impl Ended {
-    /// Adds its lines. `now_ms`: since 1970.
+    /// Adds the request's log lines. `now_ms` is in ms since 1970.
     pub(super) fn log(&self, answered: &Answered, now_ms: u64, traffic: Traffic) {
         let (asked, caller) = (&self.asked, self.who.as_ref().map(|who| &who.caller));
         let ops = &self.auditor.ops;
@@ -114,7 +116,7 @@ impl Ended {
                 false => answered.size,
             },
             total: Some(self.took),
-            // When the last byte of an upload came, nobody has noted.
+            // The arrival time of an upload's last byte is not recorded.
             turn_around: (traffic.received == 0).then_some(self.answered_after),
             version_id: version.as_deref().unwrap_or_default(),
             host_id: text(answered.host_id.as_ref()),
@@ -124,7 +126,7 @@ impl Ended {
         };
         let found = caller.map(Caller::buckets);
         let Some(found) = found.filter(|found| !found.is_empty()) else {
-            // Most of what strangers ask for names no bucket.
+            // Most requests from unknown clients do not contain a valid bucket name.
             if check_bucket_name(&bucket).is_ok() {
                 let claimed = caller.is_none().then(|| self.claimed_key());
                 ops.log_refusal(bucket, caller, claimed.flatten(), at, || line.text());
@@ -143,7 +145,7 @@ impl Ended {
         }
     }
 
-    /// A key of DeleteObjects.
+    /// Logs one key of DeleteObjects.
     fn log_deletion(&self, bucket: &Arc<LoggedBucket>, whole: &Line<'_>, deletion: &Deletion) {
         let line = Line {
             operation: "BATCH.DELETE.OBJECT",
@@ -164,7 +166,7 @@ impl Ended {
         self.auditor.ops.log_access(bucket, whole.at, &line.text());
     }
 
-    /// The object that a copy has read.
+    /// Logs the source object of a copy.
     fn log_source(&self, bucket: &Arc<LoggedBucket>, whole: &Line<'_>) {
         let caller = self.who.as_ref().map(|who| &who.caller);
         let named = caller.and_then(|caller| caller.request().headers.get("x-amz-copy-source"));

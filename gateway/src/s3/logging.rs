@@ -11,7 +11,7 @@ use super::xml::Document;
 use crate::object::bucket_logging::{BucketLogging, LogKeys};
 use crate::ops::{self, OpContext};
 
-/// A bucket without a log has an empty document.
+/// Returns an empty document if logging is disabled.
 pub async fn get_bucket_logging(
     ctx: &OpContext,
     call: &Call,
@@ -42,7 +42,7 @@ pub async fn put_bucket_logging(
 fn read(asked: LoggingEnabled) -> Result<BucketLogging, WireError> {
     if asked.target_grants.is_some_and(|grants| !grants.is_empty()) {
         return Err(WireError::unsupported(
-            "TargetGrants: log objects belong to the owner of the target bucket, and a policy of that bucket lets others read them",
+            "TargetGrants: log objects belong to the owner of the target bucket; use that bucket's policy to let others read them",
         ));
     }
     let keys = match asked.target_object_key_format {

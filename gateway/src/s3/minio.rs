@@ -1,6 +1,7 @@
-//! MinIO's extensions of S3 that minikv does not have.
+//! MinIO's S3 extensions that minikv does not support.
 //!
-//! Always true: each is rejected by name, with what to use instead. None is ignored.
+//! Always true: each is rejected with an error that names it and suggests an alternative. None is
+//! ignored.
 //!
 //! Elsewhere: live notifications (`listen`); administration (`minio_admin`); probes and metrics under `/minio/` (`serve::s3_port`).
 
@@ -26,7 +27,7 @@ fn is_true(value: &[u8]) -> bool {
     value.trim_ascii().eq_ignore_ascii_case(b"true")
 }
 
-/// Checks a header or a form field. `name` is in lower case.
+/// Checks a header or a form field. `name` is lowercase.
 pub fn check_header(name: &str, value: &[u8]) -> Result<(), WireError> {
     let instead = match name {
         "x-amz-meta-snowball-auto-extract" if is_true(value) => "upload each object separately",
@@ -54,7 +55,8 @@ pub fn check_delete(call: &Call) -> Result<(), WireError> {
     Ok(())
 }
 
-/// Forcing makes no difference to an empty bucket, so only the error for another one names the header.
+/// Forcing makes no difference for an empty bucket, so only the error for a non-empty one mentions
+/// the header.
 pub fn explain_not_forced(call: &Call, mut error: WireError) -> WireError {
     if error.code == "BucketNotEmpty" && is_forced(call) {
         let unsupported = unsupported(FORCE_DELETE, "delete all versions first");
@@ -63,7 +65,8 @@ pub fn explain_not_forced(call: &Call, mut error: WireError) -> WireError {
     error
 }
 
-/// Checks the elements of a VersioningConfiguration that s3s skips. Those that ask for nothing are accepted.
+/// Checks the elements of a VersioningConfiguration that s3s skips. Elements that request nothing
+/// are accepted.
 pub fn check_versioning(xml: &[u8]) -> Result<(), WireError> {
     request_xml::read(xml, |document| {
         for element in &document.children {
@@ -88,10 +91,11 @@ pub fn check_versioning(xml: &[u8]) -> Result<(), WireError> {
     })
 }
 
-/// The answer to a request of MinIO's own protocols. `None`: it is one of S3.
+/// Rejects a request that uses MinIO's own protocols. Returns `None` for an S3 request.
 pub fn refuse(parts: &Parts, id: RequestId) -> Option<Response<ReplyBody>> {
     let error = replicates(parts)?;
-    // MinIO's library reads these headers when there is no body, as in the answer to a HEAD.
+    // MinIO's client library reads these headers when there is no body, as in the response to a
+    // HEAD.
     let (code, message) = (error.code, error.message.clone());
     let error = error
         .header(HeaderName::from_static("x-minio-error-code"), code)
@@ -99,7 +103,7 @@ pub fn refuse(parts: &Parts, id: RequestId) -> Option<Response<ReplyBody>> {
     Some(error.render(id, parts.uri.path(), parts.method != Method::HEAD))
 }
 
-/// Bucket replication of a MinIO server that has this one as its target.
+/// Detects bucket replication from a MinIO server that uses this server as its target.
 fn replicates(parts: &Parts) -> Option<WireError> {
     let header = parts.headers.keys().map(HeaderName::as_str);
     let mut header = header.filter(|name| name.starts_with("x-minio-source-"));

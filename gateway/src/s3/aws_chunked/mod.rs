@@ -22,9 +22,9 @@ use sha2::{Digest, Sha256};
 use crate::auth::signature_v4::ChunkSigner;
 use crate::store::payload::PayloadError;
 
-/// Longest line: a chunk header, or a trailer line.
+/// The maximum length of a chunk header or trailer line.
 const MAX_LINE: usize = 1 << 10;
-/// Longest trailer.
+/// The maximum length of the trailer.
 const MAX_TRAILER: usize = 16 << 10;
 const SIGNATURE_FIELD: &str = "chunk-signature=";
 const TRAILER_SIGNATURE: &str = "x-amz-trailer-signature";
@@ -33,7 +33,7 @@ pub struct Decoder {
     /// None: chunks are not signed.
     signer: Option<Box<ChunkSigner>>,
     trailer_follows: bool,
-    /// Declared bytes that did not arrive yet.
+    /// Declared bytes that have not arrived yet.
     left: u64,
     state: State,
     line: Vec<u8>,
@@ -99,7 +99,7 @@ impl Decoder {
         Ok(None)
     }
 
-    /// Call it at the end of the input. Returns the trailer.
+    /// Call this at the end of the input. Returns the trailer.
     pub fn finish(&mut self) -> Result<Vec<(String, String)>, PayloadError> {
         if self.state != State::Trailer || self.left > 0 {
             return Err(PayloadError::Incomplete);
@@ -129,7 +129,8 @@ impl Decoder {
         Ok(std::mem::take(&mut self.trailer))
     }
 
-    /// A complete line without its end. Chunk headers end with CRLF; trailer lines may end with LF.
+    /// Returns a complete line without its terminator. Chunk headers end with CRLF; trailer lines
+    /// may end with LF.
     fn take_line(&mut self, input: &mut Bytes) -> Result<Option<Vec<u8>>, PayloadError> {
         let end = input.iter().position(|byte| *byte == b'\n');
         let take = end.map_or(input.len(), |at| at + 1);
@@ -162,10 +163,10 @@ impl Decoder {
                 Ok(())
             }
             State::DataEnd => Err(PayloadError::Framing(
-                "a chunk is longer than its size says",
+                "a chunk is longer than its declared size",
             )),
             State::Trailer => self.trailer_line(line),
-            State::Data(_) => unreachable!("lines are not looked for in data"),
+            State::Data(_) => unreachable!("chunk data is never parsed as lines"),
         }
     }
 
@@ -237,7 +238,7 @@ impl Decoder {
         }
         if !self.trailer_follows {
             return Err(PayloadError::Framing(
-                "there are bytes behind the last chunk",
+                "unexpected data after the last chunk",
             ));
         }
         let text = std::str::from_utf8(line).map_err(|_| PayloadError::Trailer)?;

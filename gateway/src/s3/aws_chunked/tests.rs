@@ -24,7 +24,7 @@ fn unsigned(wire: &[u8], declared: u64) -> Decoded {
     assert_eq!(
         format!("{whole:?}"),
         format!("{bytewise:?}"),
-        "how it was cut must not matter"
+        "the result must not depend on how the input is split"
     );
     whole
 }
@@ -87,7 +87,7 @@ fn signed(wire: &[u8], trailer: bool, declared: u64, step: usize) -> Decoded {
 }
 
 #[test]
-fn unsigned_chunks_with_a_trailer_are_what_sdks_send() {
+fn unsigned_chunks_with_a_trailer_are_decoded() {
     let wire = b"3\r\nabc\r\n2\r\nde\r\n0\r\nx-amz-checksum-crc32:hTzgsQ==\r\n\r\n";
     let (body, trailer) = unsigned(wire, 5).unwrap();
     assert_eq!((body.as_slice(), trailer.len()), (b"abcde".as_slice(), 1));
@@ -104,7 +104,7 @@ fn unsigned_chunks_with_a_trailer_are_what_sdks_send() {
 }
 
 #[test]
-fn signed_chunks_come_out_as_they_went_in() {
+fn signed_chunks_round_trip() {
     let wire = signed_wire(&[b"hello ", b"world"], None);
     assert_eq!(
         signed(&wire, false, 11, wire.len()).unwrap().0,
@@ -116,7 +116,7 @@ fn signed_chunks_come_out_as_they_went_in() {
 
 /// minio-go puts an empty line between the trailer and its signature, and ends the trailer with a bare LF.
 #[test]
-fn the_trailer_of_minio_go_is_read() {
+fn minio_go_trailer_is_decoded() {
     let mut signer = signer();
     let last = signer
         .chunk(&Sha256::digest(b"").into())
@@ -130,9 +130,9 @@ fn the_trailer_of_minio_go_is_read() {
     assert_eq!(signed(wire.as_bytes(), true, 0, 7).unwrap().1.len(), 1);
 }
 
-/// Lengths off by one, a missing end, bytes behind it, numbers that are none.
+/// Covers off-by-one lengths, a missing final chunk, trailing bytes and malformed numbers.
 #[test]
-fn lies_about_lengths_are_refused() {
+fn wrong_lengths_are_rejected() {
     let good = b"3\r\nabc\r\n0\r\n\r\n";
     assert!(unsigned(good, 3).is_ok());
     for declared in [2, 4, 0, u64::MAX] {
@@ -172,22 +172,22 @@ fn lies_about_lengths_are_refused() {
 }
 
 #[test]
-fn bytes_behind_the_last_chunk_are_refused() {
+fn bytes_after_the_last_chunk_are_rejected() {
     let mut wire = signed_wire(&[b"abc"], None);
     wire.extend_from_slice(b"more");
     assert!(signed(&wire, false, 3, 1).is_err());
 }
 
 #[test]
-fn one_byte_chunks_are_only_slow() {
+fn one_byte_chunks_are_decoded() {
     let mut wire: Vec<u8> = b"1\r\nx\r\n".repeat(1_000);
     wire.extend_from_slice(b"0\r\n\r\n");
     assert_eq!(unsigned(&wire, 1_000).unwrap().0, vec![b'x'; 1_000]);
 }
 
-/// A chunk of 4 GiB passes through piece by piece: what is held is a line at most.
+/// A 4 GiB chunk is streamed. At most one line is buffered.
 #[test]
-fn a_huge_chunk_needs_no_memory() {
+fn huge_chunk_is_not_buffered() {
     let mut decoder = Decoder::new(None, true, 1 << 32);
     let mut head = Bytes::from_static(b"100000000\r\n");
     assert!(decoder.next(&mut head).unwrap().is_none());
@@ -197,7 +197,7 @@ fn a_huge_chunk_needs_no_memory() {
 }
 
 #[test]
-fn endless_lines_and_trailers_are_refused() {
+fn oversized_lines_and_trailers_are_rejected() {
     assert!(unsigned(&[b'0'; MAX_LINE + 1], 3).is_err());
     let mut wire = b"0\r\n".to_vec();
     wire.extend(b"a:b\r\n".repeat(MAX_TRAILER / 4));
@@ -205,7 +205,7 @@ fn endless_lines_and_trailers_are_refused() {
 }
 
 #[test]
-fn a_key_of_another_day_does_not_sign_chunks() {
+fn chunks_signed_with_another_days_key_are_rejected() {
     let scope = Scope {
         date: "20200101".into(),
         region: "us-east-1".into(),
@@ -220,7 +220,7 @@ fn a_key_of_another_day_does_not_sign_chunks() {
 }
 
 proptest! {
-    /// Any bytes in any chunks, cut anywhere: the same bytes come out.
+    /// The output equals the input for any data, any chunk sizes and any split of the stream.
     #[test]
     fn framing_is_transparent(
         chunks in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 1..200), 0..6),
@@ -232,21 +232,22 @@ proptest! {
         prop_assert_eq!(signed(&wire, false, body.len() as u64, step).unwrap().0, body);
     }
 
-    /// One flipped bit anywhere in a signed body is noticed, wherever it is: data, sizes, signatures, framing.
+    /// A flipped bit is detected anywhere in a signed body: data, sizes, signatures or framing.
     #[test]
-    fn any_flipped_bit_is_noticed(at in any::<prop::sample::Index>(), bit in 0_u8..8) {
+    fn any_flipped_bit_is_detected(at in any::<prop::sample::Index>(), bit in 0_u8..8) {
         let mut wire = signed_wire(&[b"hello ", b"world"], Some("x-amz-checksum-crc32:jNpAkg=="));
         let good = signed(&wire, true, 11, wire.len()).unwrap();
         let at = at.index(wire.len());
         wire[at] ^= 1 << bit;
         if let Ok(changed) = signed(&wire, true, 11, wire.len()) {
-            // Only the case of a trailer's name, and what ends a line of it, mean the same either way.
+            // Only the case of a trailer name and a trailer's line ending can change without
+            // changing the meaning.
             prop_assert_eq!(changed, good);
         }
     }
 
     #[test]
-    fn no_input_makes_it_panic(wire in proptest::collection::vec(any::<u8>(), 0..300), declared in any::<u64>()) {
+    fn arbitrary_input_never_panics(wire in proptest::collection::vec(any::<u8>(), 0..300), declared in any::<u64>()) {
         let _ = decode(Decoder::new(None, true, declared), &wire, 16);
         let _ = decode(Decoder::new(Some(Box::new(signer())), false, declared), &wire, 16);
     }

@@ -1,4 +1,4 @@
-//! Which S3 code, status and details each error has.
+//! Maps each error to its S3 code, status and details.
 
 use http::header::{
     ALLOW, CACHE_CONTROL, CONTENT_RANGE, ETAG, EXPIRES, LAST_MODIFIED, RETRY_AFTER,

@@ -1,16 +1,17 @@
-//! Error answers: code, status, message, XML. `codes` says which error has which code.
+//! Error responses: code, status, message and XML. `codes` maps errors to codes.
 //!
 //! ```xml
 //!   <Error><Code>NoSuchKey</Code><Message>…</Message><Key>a</Key>
 //!          <Resource>/bucket/a</Resource><RequestId>…</RequestId><HostId>…</HostId></Error>
 //! ```
 //! Always true:
-//! * every error answer is made here, so each has a request id; internals appear only in what the operator must know
-//!   (damage, a full disk);
-//! * a 304 and the answer to a HEAD have no body.
+//! * every error response is built here, so each has a request ID; internal details appear only
+//!   where the operator needs them (corrupt data, a full disk);
+//! * a 304 and the response to a HEAD have no body.
 //!
-//! Codes that S3 does not have: `InsufficientStorage` (507) for a full disk, and `QuotaExceeded` (403) for a full quota.
-//! SDKs retry a 503 but not a 507: a retry does not help on a full disk.
+//! Codes that S3 does not have: `InsufficientStorage` (507) for a full disk, and `QuotaExceeded`
+//! (403) for an exhausted quota. SDKs retry a 503 but not a 507, and retrying does not help when
+//! the disk is full.
 
 mod codes;
 
@@ -55,18 +56,19 @@ impl WireError {
         WireError::bad("InvalidRequest", message)
     }
 
-    /// `NotImplemented`, 400: an operation that minikv does not have. Not a 501, because some SDKs repeat every 5xx.
+    /// `NotImplemented`, 400: an operation that minikv does not support. Not a 501, because some
+    /// SDKs retry every 5xx.
     pub fn missing_operation(name: &str) -> WireError {
         let message = format!("minikv does not have the operation {name}");
         let status = match name {
-            // Mountpoint takes no other status to mean that renaming is unsupported.
+            // Mountpoint recognizes only this status as meaning that renaming is unsupported.
             "RenameObject" => StatusCode::NOT_IMPLEMENTED,
             _ => StatusCode::BAD_REQUEST,
         };
         WireError::new("NotImplemented", status, message)
     }
 
-    /// `NotImplemented`, 501, as S3 answers headers that it does not know.
+    /// `NotImplemented`, 501, which is how S3 responds to unknown headers.
     pub fn not_implemented(what: &str) -> WireError {
         let message = format!(
             "A header, parameter or operation you provided implies functionality that is not implemented: {what}"
@@ -74,7 +76,8 @@ impl WireError {
         WireError::new("NotImplemented", StatusCode::NOT_IMPLEMENTED, message)
     }
 
-    /// `InvalidRequest`, 400: S3 has the value `what`, and minikv cannot honour it. Not a 501, because some SDKs repeat every 5xx.
+    /// `InvalidRequest`, 400: S3 supports the value `what`, but minikv does not. Not a 501, because
+    /// some SDKs retry every 5xx.
     pub fn unsupported(what: &str) -> WireError {
         WireError::invalid(format!("minikv does not support {what}"))
     }
@@ -103,7 +106,7 @@ impl WireError {
         *response.status_mut() = self.status;
         let headers = response.headers_mut();
         for (name, value) in &self.headers {
-            // A value that is not valid in a header is left out, so that it cannot add headers.
+            // Omit invalid header values, to prevent header injection.
             if let Ok(value) = HeaderValue::try_from(value) {
                 headers.insert(name, value);
             }
@@ -135,11 +138,11 @@ impl WireError {
     }
 }
 
-/// The code of an error answer, as an extension of it for the audit trail.
+/// The code of an error response, stored as a response extension for the audit trail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ErrorCode(pub &'static str);
 
-/// Adds the headers that every answer has.
+/// Adds the headers that every response has.
 pub(super) fn stamp(headers: &mut http::HeaderMap, id: RequestId) {
     for (name, value) in [
         ("x-amz-request-id", id.to_string()),
@@ -152,7 +155,8 @@ pub(super) fn stamp(headers: &mut http::HeaderMap, id: RequestId) {
     headers.insert(http::header::SERVER, HeaderValue::from_static("minikv"));
 }
 
-/// Adds the region to a refusal. Clients with a wrong region learn the right one from this header.
+/// Adds the region to an error response. Clients that use the wrong region learn the right one from
+/// this header.
 pub fn name_region(response: &mut Response<ReplyBody>, region: &str) {
     let status = response.status();
     if status != StatusCode::NOT_MODIFIED && status.as_u16() < 400 {
@@ -163,7 +167,8 @@ pub fn name_region(response: &mut Response<ReplyBody>, region: &str) {
     }
 }
 
-/// An error answer of the listener, for requests that do not get to `service` (overload, shutdown).
+/// An error response from the listener, for requests that do not reach `service` (overload,
+/// shutdown).
 pub fn refusal(code: &'static str, status: StatusCode, message: &str) -> Response<ReplyBody> {
     let error = WireError::new(code, status, message);
     let error = if status == StatusCode::SERVICE_UNAVAILABLE {
@@ -174,7 +179,7 @@ pub fn refusal(code: &'static str, status: StatusCode, message: &str) -> Respons
     error.render(RequestId::of_request(), "/", true)
 }
 
-/// Translates an error answer of s3s.
+/// Translates an error response from s3s.
 pub(super) fn from_s3s(status: StatusCode, xml: &[u8]) -> WireError {
     let text = String::from_utf8_lossy(xml);
     let find = |name: &str| {
@@ -201,7 +206,7 @@ pub(super) fn from_s3s(status: StatusCode, xml: &[u8]) -> WireError {
         _ => "InternalError",
     };
     let message = find("Message").unwrap_or_else(|| default_message(code).to_owned());
-    // What s3s does not have is a missing operation, too.
+    // Treat an operation that s3s does not support like any other missing operation.
     let status = match code {
         "NotImplemented" => StatusCode::BAD_REQUEST,
         _ => status,

@@ -12,7 +12,7 @@ fn text(response: Response<ReplyBody>) -> String {
 }
 
 #[test]
-fn an_error_names_the_request_in_header_and_body() {
+fn error_has_the_request_id_in_header_and_body() {
     let id = RequestId::next();
     let error = WireError::from(OpError::NoSuchKey {
         key: "a<&>\u{1}\"".into(),
@@ -44,7 +44,7 @@ fn an_error_names_the_request_in_header_and_body() {
 }
 
 #[test]
-fn answers_to_head_and_304_have_no_body() {
+fn head_and_304_responses_have_no_body() {
     let id = RequestId::next();
     let error = || {
         WireError::from(OpError::NoSuchKey {
@@ -75,7 +75,7 @@ fn answers_to_head_and_304_have_no_body() {
 }
 
 #[test]
-fn what_s3s_says_is_said_in_our_form() {
+fn s3s_errors_are_translated() {
     let xml = b"<?xml version=\"1.0\"?><Error><Code>InvalidArgument</Code><Message>a &lt; b</Message></Error>";
     let error = from_s3s(StatusCode::BAD_REQUEST, xml);
     assert_eq!(
@@ -92,9 +92,9 @@ fn what_s3s_says_is_said_in_our_form() {
     );
 }
 
-/// Statuses that SDKs act on: 503 is tried again, 507 and 403 are not.
+/// SDKs act on these statuses: they retry 503, but not 507 or 403.
 #[test]
-fn the_core_says_what_its_caller_can_do() {
+fn core_errors_map_to_the_statuses_that_sdks_expect() {
     for (error, code, status) in [
         (OpError::NoRoom("x".into()), "InsufficientStorage", 507),
         (OpError::Unavailable("x".into()), "ServiceUnavailable", 503),

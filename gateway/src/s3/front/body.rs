@@ -1,4 +1,5 @@
-//! The body of a request: its framing, declared length and checksums; and the collection of one that is not an object.
+//! Request bodies: framing, declared length and checksums, and buffering of bodies that are not
+//! object data.
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
@@ -14,7 +15,7 @@ use crate::s3::request_xml;
 use crate::store::payload::{Payload, PayloadError};
 
 const MAX_XML: usize = 1 << 20;
-/// Of somebody who has signed nothing. It is kept in memory before anything is decided.
+/// The limit for anonymous requests, whose body is buffered before authorization.
 pub const MAX_UNSIGNED_XML: usize = 64 << 10;
 /// DeleteObjects: 1000 keys of 1024 bytes need more than 1 MiB.
 const MAX_DELETE_XML: usize = 2 << 20;
@@ -83,7 +84,7 @@ pub fn body_of(headers: &HeaderMap, proof: &Proof, of_whole: bool) -> Result<Bod
     let chunked = |signer, trailer_follows: bool| {
         if trailer_follows != trailer.is_some() {
             return Err(WireError::invalid(
-                "x-amz-trailer and a payload with a trailer go together.",
+                "x-amz-trailer must be sent if and only if the payload has a trailer.",
             ));
         }
         let missing = || {
@@ -115,7 +116,7 @@ pub fn body_of(headers: &HeaderMap, proof: &Proof, of_whole: bool) -> Result<Bod
     })
 }
 
-/// The body of a request without one. An error if a length was declared.
+/// The payload of a request without a body. Fails if a length was declared.
 pub fn nothing(
     len: Option<u64>,
     decoder: Option<Decoder>,

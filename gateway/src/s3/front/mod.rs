@@ -1,12 +1,13 @@
-//! Checks and verifies a request before s3s gets it.
+//! Validates and authenticates a request before it is passed to s3s.
 //!
 //! ```text
-//!   check headers -> verify the signature -> find what is asked for -> remove the body's framing, or collect and verify it
+//!   check headers -> verify the signature -> identify the operation -> remove the body's framing, or collect and verify it
 //! ```
-//! s3s gets host, path, query and XML. It does not get signatures or the bytes of objects.
+//! s3s receives the host, path, query and XML, but never signatures or object data.
 //!
 //! Always true:
-//! * no body is read before the signature is verified, so with `Expect: 100-continue` a refused client uploads nothing;
+//! * no body is read before the signature is verified, so with `Expect: 100-continue` a rejected
+//!   client uploads nothing;
 //! * a body that is collected here is verified against all its checksums.
 
 mod body;
@@ -41,7 +42,7 @@ use body::{BodyPlan, MAX_UNSIGNED_XML, body_of, collect, nothing, xml_limit};
 
 pub struct Admitted {
     pub call: Arc<Call>,
-    /// What s3s gets.
+    /// The request to pass to s3s.
     pub request: s3s::HttpRequest,
 }
 
@@ -96,7 +97,7 @@ pub async fn admit(
         query.extend(sent_empty);
     }
     header_rules::check_supported(&headers)?;
-    // In CompleteMultipartUpload these headers are about the object, not about this body.
+    // In CompleteMultipartUpload, these headers describe the object, not this body.
     let of_whole = method == Method::POST && query.iter().any(|(name, _)| name == "uploadId");
     let body = body_of(&headers, &proof, of_whole)?;
     let mut seen = seen_by_s3s(&headers);
@@ -237,7 +238,7 @@ fn check_method(method: &Method) -> Result<(), WireError> {
     }
 }
 
-/// The headers by which s3s finds the operation.
+/// The headers that s3s needs to identify the operation.
 fn seen_by_s3s(headers: &HeaderMap) -> HeaderMap {
     let mut seen = HeaderMap::with_capacity(3);
     if let Some(host) = headers.get(HOST) {
@@ -253,7 +254,7 @@ fn seen_by_s3s(headers: &HeaderMap) -> HeaderMap {
     seen
 }
 
-/// Removes what proved who the caller is, and `aws-chunked`, which belongs to the request and not to the object.
+/// Removes the credentials, and `aws-chunked`, which describes the request rather than the object.
 fn strip(headers: &mut HeaderMap) {
     headers.remove(AUTHORIZATION);
     headers.remove("x-amz-security-token");
@@ -298,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn aws_chunked_is_not_kept_as_a_property_of_the_object() {
+    fn aws_chunked_is_not_stored_as_the_content_encoding() {
         for (sent, kept) in [
             ("aws-chunked", None),
             ("AWS-Chunked", None),
@@ -321,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn the_path_decides_whether_a_put_carries_an_object() {
+    fn host_and_path_determine_whether_a_put_targets_an_object() {
         let hosts = Hosts::new(&[], false);
         let names = |host: &'static str, path: &str| {
             place(&hosts, Some(&HeaderValue::from_static(host)), path)

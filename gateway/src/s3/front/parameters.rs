@@ -1,6 +1,8 @@
-//! The query of a request after its signature is verified: what becomes a header, and what is passed on.
+//! Processes a request's query after its signature is verified: which parameters become headers,
+//! and which are passed on.
 //!
-//! Always true: with Signature Version 2, which signs only some parameters, no other one can change what is done.
+//! Always true: Signature Version 2 signs only some parameters, and no unsigned parameter can
+//! change the operation.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 
@@ -10,12 +12,12 @@ use crate::auth::signature_v2;
 use crate::s3::error::WireError;
 use crate::s3::inputs::{self, Empty};
 
-/// Whether a parameter only changes how an answer looks.
+/// Whether a parameter affects only the presentation of the response.
 fn is_harmless(name: &str) -> bool {
     inputs::parameter(name) == Some(Empty::Absent)
 }
 
-/// Refuses a request of Version 2 if parameters that are not signed select what is done.
+/// Rejects a Version 2 request if unsigned parameters would select the operation.
 pub fn refuse_unsigned(query: &[(String, String)]) -> Result<(), WireError> {
     for (name, _) in query {
         let name = name.as_str();
@@ -36,10 +38,11 @@ pub fn drop_unsigned(query: &mut Vec<(String, String)>) {
     query.retain(|(name, _)| signature_v2::covers(name) || is_harmless(name));
 }
 
-/// Removes the signature from the query of a presigned URL, and turns the parameters that are signed like headers into headers:
-/// `x-amz-*`; with Version 2 `content-type` and `content-md5`, too.
+/// Removes the signature from the query of a presigned URL, and converts parameters that are signed
+/// like headers into headers: `x-amz-*`, and with Version 2 also `content-type` and `content-md5`.
 ///
-/// Drops checksums: SDKs put that of an empty body into the URL of a later upload (aws-sdk-js-v3 #6994), and S3 ignores it.
+/// Drops checksums, because SDKs put the checksum of an empty body into presigned upload URLs
+/// (aws-sdk-js-v3 #6994) and S3 ignores it.
 pub fn take_out_signature(
     query: &mut Vec<(String, String)>,
     headers: &mut HeaderMap,
@@ -74,7 +77,7 @@ pub fn take_out_signature(
             continue;
         }
         let invalid =
-            || WireError::invalid(format!("The query parameter {name} cannot be a header."));
+            || WireError::invalid(format!("The query parameter {name} is not a valid header."));
         let header = HeaderName::try_from(lower).map_err(|_| invalid())?;
         let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
         if headers.get(&header).is_some_and(|there| *there != value) {
@@ -88,7 +91,8 @@ pub fn take_out_signature(
     Ok(())
 }
 
-/// An empty `prefix` or `delimiter` changes nothing in a listing, but policies name it: `"s3:prefix": ["", "home/"]`.
+/// An empty `prefix` or `delimiter` does not affect a listing, but policies can match it:
+/// `"s3:prefix": ["", "home/"]`.
 pub fn empty_listing_keys(query: &[(String, String)]) -> Vec<(String, String)> {
     let empty = query.iter().filter(|(_, value)| value.is_empty());
     let keys = empty.filter(|(name, _)| name == "prefix" || name == "delimiter");
@@ -118,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_presigned_query_becomes_headers_but_for_the_signature() {
+    fn presigned_parameters_become_headers_except_the_signature() {
         let mut query = pairs(
             "X-Amz-Algorithm=a&X-Amz-Signature=s&X-Amz-Expires=1&x-id=PutObject&x-amz-meta-a=b&X-Amz-Acl=aws-exec-read&x-amz-checksum-crc32=AAAAAA%3D%3D&versionId=1",
         );
@@ -130,12 +134,12 @@ mod tests {
         assert_eq!(
             header_rules::check_supported(&headers).unwrap_err().code,
             "AccessControlListNotSupported",
-            "it is judged like a header"
+            "it is validated like a header"
         );
     }
 
     #[test]
-    fn a_header_and_a_parameter_of_one_name_must_agree() {
+    fn header_and_parameter_with_the_same_name_must_agree() {
         let mut headers = HeaderMap::new();
         headers.insert("x-amz-meta-a", HeaderValue::from_static("b"));
         assert!(
@@ -155,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_of_version_2_becomes_headers_but_for_the_signature() {
+    fn version_2_parameters_become_headers_except_the_signature() {
         let mut query = pairs(
             "AWSAccessKeyId=a&Signature=s&Expires=1&content-type=text%2Fplain&Content-MD5=m&x-amz-meta-a=b&versionId=1",
         );
@@ -168,9 +172,10 @@ mod tests {
         assert_eq!(headers.len(), 3);
     }
 
-    /// A link to upload must not lock an object, nor anything else that its signer did not say.
+    /// A presigned upload URL must not be able to lock an object, or do anything else that its
+    /// signer did not intend.
     #[test]
-    fn parameters_that_version_2_does_not_sign_select_nothing() {
+    fn unsigned_version_2_parameters_cannot_select_an_operation() {
         for name in [
             "retention",
             "legal-hold",

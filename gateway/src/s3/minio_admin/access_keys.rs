@@ -13,10 +13,10 @@ use crate::tenancy::identity::list::KeyLine;
 
 const NO_SUCH_KEY: &str = "XMinioAdminNoSuchAccessKey";
 
-/// When a key in a list ends that does not end. Without a time, some versions of mc crash.
+/// The expiration listed for a key that never expires. Some versions of mc crash without one.
 const NEVER: &str = "1970-01-01T00:00:00Z";
 
-/// What keys have in MinIO, for a new one and for changes.
+/// MinIO's access key fields, for both creation and updates.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Wanted {
@@ -36,12 +36,11 @@ struct Wanted {
 }
 
 impl Wanted {
-    /// What `/admin/v1/` takes of it.
+    /// The fields that `/admin/v1/` accepts.
     fn fields(&self, now: u64) -> Result<Map<String, Value>, Refusal> {
         if !self.name.is_empty() || !self.description.is_empty() {
             return Err(Refusal::not_implemented(
-                "minikv keeps no name and no description of an access key: leave --name and --description out. The key itself can say \
-                 what it is for: --access-key backup-laptop",
+                "minikv does not store a name or description for an access key: omit --name and --description. Use a descriptive key instead: --access-key backup-laptop",
             ));
         }
         let mut fields = Map::new();
@@ -58,7 +57,7 @@ impl Wanted {
                 .filter(|left| *left > 0);
             let seconds = seconds.ok_or_else(|| {
                 Refusal::invalid(format!(
-                    "{expires} is no time in the future, so no key can expire then"
+                    "the expiration time {expires} is not a valid time in the future"
                 ))
             })?;
             fields.insert("expires_seconds".to_owned(), json!(seconds));
@@ -78,12 +77,12 @@ async fn find(admin: &Admin, access_key: &str) -> Result<KeyLine, Refusal> {
     keys.find(|key| key.access_key == access_key)
         .ok_or_else(|| {
             let words =
-                format!("there is no access key {access_key}; mc admin accesskey ls shows all");
+                format!("there is no access key {access_key}; list access keys with mc admin accesskey ls");
             Refusal::new(StatusCode::NOT_FOUND, NO_SUCH_KEY, words)
         })
 }
 
-/// Makes a key with this secret.
+/// Creates a key with this secret.
 pub async fn make(
     admin: &Admin,
     user: &str,
@@ -95,10 +94,10 @@ pub async fn make(
     admin.change(Method::POST, &path, &key).await.map(drop)
 }
 
-/// Gives the key that is named as its user a new secret, and makes it if it is not there.
+/// Sets the secret of the key that has the same name as its user, creating the key if needed.
 pub async fn set_secret(admin: &Admin, user: &str, secret: &str) -> Result<(), Refusal> {
     let keys = all(admin).await?;
-    // Another user's key of this name is not touched: `make` is refused.
+    // If another user has a key with this name, it is left alone and `make` fails.
     let is_own = |key: &KeyLine| key.access_key == user && key.user == user;
     if !keys.iter().any(is_own) {
         return make(admin, user, user, secret).await;
@@ -108,7 +107,7 @@ pub async fn set_secret(admin: &Admin, user: &str, secret: &str) -> Result<(), R
     admin.change(Method::POST, &path, &secret).await.map(drop)
 }
 
-/// `dialect`: of the key's policy.
+/// `dialect` is the dialect of the key's policy.
 pub async fn add(admin: &Admin, text: &[u8], dialect: Dialect) -> Result<Answer, Refusal> {
     let new: Wanted = read(text)?;
     let mut fields = new.fields(admin.now)?;
@@ -123,7 +122,7 @@ pub async fn add(admin: &Admin, text: &[u8], dialect: Dialect) -> Result<Answer,
         fields.insert("tenant".to_owned(), json!(admin.tenant));
     } else if admin.key.principal().member.is_none() {
         return Err(Refusal::invalid(
-            "only users have further access keys: name one, as in mc admin accesskey create ALIAS USER",
+            "only users can have additional access keys: specify one, as in mc admin accesskey create ALIAS USER",
         ));
     }
     let path = Path::of(&["access-keys"]);
@@ -133,14 +132,14 @@ pub async fn add(admin: &Admin, text: &[u8], dialect: Dialect) -> Result<Answer,
     let made = made.map_err(|refusal| refusal.missing(users::NO_SUCH_USER))?;
     let access_key = made["access_key"].as_str().unwrap_or_default();
     let mut credentials = json!({ "accessKey": access_key, "secretKey": made["secret_key"] });
-    // It may end sooner than it was to: with the key that made it.
+    // It may expire earlier than requested, together with the key that created it.
     if let Some(expires) = find(admin, access_key).await?.expires {
         credentials["expiration"] = json!(expires);
     }
     Ok(Answer::Sealed(json!({ "credentials": credentials })))
 }
 
-/// `dialect`: of the key's first policy. One that replaces another keeps its dialect.
+/// `dialect` applies to the key's first policy. A replacement keeps the existing dialect.
 pub async fn edit(
     admin: &Admin,
     access_key: &str,
@@ -157,7 +156,7 @@ pub async fn edit(
         "on" | "enabled" => Some("enable"),
         "off" | "disabled" => Some("disable"),
         other => {
-            let words = format!("an access key can be on or off, and not `{other}`");
+            let words = format!("the status of an access key must be on or off, not `{other}`");
             return Err(Refusal::invalid(words));
         }
     };
@@ -199,7 +198,7 @@ pub async fn info(admin: &Admin, access_key: &str) -> Result<Answer, Refusal> {
     let mut described = described(&key);
     described["expiration"] = json!(key.expires);
     described["policy"] = json!(key.policy.unwrap_or_default());
-    // Clients since 2025 ask for these, too.
+    // Clients released since 2025 also expect these.
     described["userType"] = json!("Service Account");
     described["userProvider"] = json!("builtin");
     Ok(Answer::Sealed(described))
@@ -211,7 +210,7 @@ fn caller(admin: &Admin) -> Option<&str> {
     member.map(|member| &*member.user)
 }
 
-/// Of one user, by default the caller.
+/// Lists the keys of one user, by default the caller.
 pub async fn list(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
     let user = match asked.get("user") {
         "" => caller(admin),
@@ -223,7 +222,7 @@ pub async fn list(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
     Ok(Answer::Sealed(json!({ "accounts": keys })))
 }
 
-/// Of several users: those that are named, all, or the caller.
+/// Lists the keys of the specified users, of all users, or of the caller.
 pub async fn list_by_user(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
     let known = users::all(admin).await?;
     let known = known.iter().map(|user| &*user.name);
@@ -235,7 +234,7 @@ pub async fn list_by_user(admin: &Admin, asked: &Asked) -> Result<Answer, Refusa
     } else {
         let known: Vec<&str> = known.collect();
         if let Some(unknown) = named.iter().find(|name| !known.contains(name)) {
-            let words = format!("there is no user {unknown}; mc admin user ls shows all");
+            let words = format!("there is no user {unknown}; list users with mc admin user ls");
             return Err(Refusal::new(
                 StatusCode::NOT_FOUND,
                 users::NO_SUCH_USER,
