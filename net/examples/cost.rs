@@ -1,4 +1,5 @@
-//! What messages between two nodes cost, both sides together: `cargo run --release --example cost`.
+//! Measures the cost of messages between two nodes, summed over both sides:
+//! `cargo run --release --example cost`.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -21,12 +22,12 @@ struct Nobody;
 
 impl Admission for Nobody {
     fn admit(&self, _: JoinRequest) -> BoxFuture<'_, Result<JoinReply, NotAdmitted>> {
-        let why = "nobody joins".to_owned();
+        let why = "joining is disabled".to_owned();
         Box::pin(ready(Err(NotAdmitted::Refused(why))))
     }
 }
 
-/// Seconds of CPU that this process has used.
+/// CPU seconds used by this process.
 fn cpu() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let after_name = stat.rsplit(')').next().unwrap();
@@ -94,7 +95,7 @@ async fn main() {
         let (cpu, took) = (cpu() - before, start.elapsed().as_secs_f64());
         let messages = 2.0 * count as f64;
         println!(
-            "200 bytes and an answer, {at_once:>3} at once: {:5.1} us of CPU a message, {:7.0} messages/s",
+            "200-byte round trips, {at_once:>3} in flight: {:5.1} us CPU/message, {:7.0} messages/s",
             cpu * 1e6 / messages,
             messages / took
         );
@@ -117,7 +118,7 @@ async fn main() {
     let gb = f64::from(count) * 1_048_576.0 / 1e9;
     let (cpu, took) = (cpu() - before, start.elapsed().as_secs_f64());
     println!(
-        "1 MiB frames: {:.2} s of CPU a GB, {:.0} MB/s",
+        "1 MiB frames: {:.2} s CPU/GB, {:.0} MB/s",
         cpu / gb,
         gb * 1e3 / took
     );

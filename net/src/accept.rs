@@ -1,9 +1,10 @@
-//! Connections that others open: peers, and machines that ask to join.
+//! Inbound connections, from peers and from machines that want to join.
 //!
 //! Always true:
-//! * who shows no certificate that makes it a node of this cluster can ask to join, and nothing else;
-//! * a refused node is told why;
-//! * handshakes and strangers are bounded in number and in time, each on its own, so that those who ask to join keep no peer out.
+//! * a client without a node certificate of this cluster can only request to join;
+//! * a rejected node is given the reason;
+//! * handshakes and non-member connections have separate limits on number and duration, so join
+//!   requests cannot lock out peers.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -32,10 +33,10 @@ use crate::trust::key_of;
 use crate::wire::{self, Frame, Hello, LaneKind, frame::What};
 use crate::{Admission, MAX_MESSAGE, Shared, grpc, join, socket, tls};
 
-/// For a TLS handshake, and then for the first frame.
+/// Timeout for the TLS handshake, and again for the first frame.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_HANDSHAKES: usize = 128;
-/// For a machine that asks to join: the cluster commits entries for it.
+/// Timeout for a joining machine, which waits while the cluster commits entries for it.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(40);
 const MAX_STRANGERS: usize = 32;
 const MAX_JOIN_REQUEST: usize = 64 << 10;
@@ -54,8 +55,8 @@ pub(crate) async fn accept(
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                // Too many open files, most likely: that passes.
-                tracing::warn!(%error, "could not accept a connection of a node");
+                // Most likely too many open files, which is temporary.
+                tracing::warn!(%error, "failed to accept a connection from a node");
                 clock::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -98,17 +99,17 @@ async fn handshake(shared: &Shared, stream: TcpStream) -> Option<TlsStream<TcpSt
         (Err(error), _) | (_, Ok(Err(error))) => error.to_string(),
         (_, Err(error)) => error.to_string(),
     };
-    tracing::debug!(error, "a TLS handshake on the port for nodes failed");
+    tracing::debug!(error, "TLS handshake failed on the cluster port");
     None
 }
 
-/// The other side of one connection.
+/// The remote end of one connection.
 struct Caller {
     shared: Arc<Shared>,
     admission: Arc<dyn Admission>,
     chain: Vec<CertificateDer<'static>>,
     socket: CancellationToken,
-    /// Of a stranger.
+    /// Held only by non-members.
     place: Option<OwnedSemaphorePermit>,
 }
 
@@ -138,7 +139,7 @@ impl Caller {
         let answer = match request.uri().path() {
             grpc::LANE => self.open_lane(request.into_body()).await,
             grpc::JOIN => self.join(request.into_body()).await,
-            other => Err(Status::unimplemented(format!("{other} is not known here"))),
+            other => Err(Status::unimplemented(format!("unknown method {other}"))),
         };
         Ok(answer.unwrap_or_else(Status::into_http))
     }
@@ -148,7 +149,7 @@ impl Caller {
         let node = shared.identify(&self.chain);
         let node = node.map_err(|stranger| Status::permission_denied(stranger.to_string()))?;
         if node == shared.node {
-            let why = format!("both are node {node}; a data directory must not be copied");
+            let why = format!("both nodes have ID {node}; a data directory must not be copied");
             return Err(Status::permission_denied(why));
         }
         let mut frames = grpc::received::<Frame>(body, MAX_MESSAGE + grpc::FRAME_OVERHEAD);
@@ -157,13 +158,13 @@ impl Caller {
             what: Some(What::Hello(hello)),
         }))) = hello
         else {
-            return Err(Status::invalid_argument("no hello"));
+            return Err(Status::invalid_argument("missing hello frame"));
         };
         let lane = match hello.lane() {
             LaneKind::Urgent => Lane::Urgent,
             LaneKind::Log => Lane::Log,
             LaneKind::Bulk => Lane::Bulk,
-            LaneKind::Unknown => return Err(Status::invalid_argument("no such lane")),
+            LaneKind::Unknown => return Err(Status::invalid_argument("unknown traffic class")),
         };
         let own = Hello {
             lane: hello.lane,
@@ -188,10 +189,10 @@ impl Caller {
         let mut requests = grpc::received::<wire::JoinRequest>(body, MAX_JOIN_REQUEST);
         let asked = clock::timeout(HELLO_TIMEOUT, requests.message()).await;
         let Ok(Ok(Some(asked))) = asked else {
-            return Err(Status::invalid_argument("no request"));
+            return Err(Status::invalid_argument("missing join request"));
         };
         let asked = join::request_of(asked, &self.chain)
-            .ok_or_else(|| Status::invalid_argument("no public key"))?;
+            .ok_or_else(|| Status::invalid_argument("missing public key"))?;
         let joined = self.admission.admit(asked).await;
         let joined = joined.map_err(|why| match why {
             NotAdmitted::Refused(why) => Status::permission_denied(why),

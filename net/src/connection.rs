@@ -1,13 +1,14 @@
-//! One connection of one lane: what goes out, and what comes in.
+//! Sending and receiving on one connection, which carries one traffic class.
 //!
 //! ```text
 //!   queue ── several small messages, or a part of a long one ──> body ──> HTTP/2 ──> TLS ──> peer
 //!   inbox <── whole messages <── tonic <────────────────────────── HTTP/2 <── TLS <── peer
 //! ```
 //! Always true:
-//! * a long message is not copied on its way out of here: its bytes are handed on as they came;
-//! * a connection that ends in order loses nothing: each side sends what it has begun, then its end, and reads until the other's end;
-//! * on the lane for urgent messages a peer that has been silent for three ticks is given up, with all its connections.
+//! * a long message is not copied when it is sent: its bytes are handed on as they are;
+//! * a clean shutdown loses nothing: each side finishes what it has started, sends end-of-stream,
+//!   and reads until the peer's end-of-stream;
+//! * if a peer is silent for three ticks on the urgent connection, all its connections are closed.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -34,25 +35,26 @@ use crate::peer::Peer;
 use crate::queue::{Letter, Queue};
 use crate::wire::{Frame, Hello, Passed, Ping, Pong, frame::What};
 
-/// Between two looks at whether the peer was heard.
+/// Interval between liveness checks.
 const TICK: Duration = Duration::from_millis(300);
-/// A peer that is silent for so many ticks is gone. The first of them asks it for a sign.
+/// A peer that is silent for this many ticks is considered down. The first silent tick sends a
+/// ping.
 const SILENT_TICKS: u32 = 3;
-/// Clocks are compared when a connection begins, and then after so many ticks.
+/// Clocks are compared when a connection opens, and then at this interval.
 const CLOCK_TICKS: u32 = 32;
 
-/// Small messages are gathered up to here, for one write.
+/// Small messages are batched into one write up to this size.
 const GATHER: usize = 32 << 10;
-/// From this length on copying costs more than a write of its own.
+/// At this length and above, copying costs more than a separate write.
 const LONG: usize = 16 << 10;
 
 pub(crate) struct Connection {
     pub dialed_by: u64,
     /// SHA-256 of the peer's public key.
     pub key: Bytes,
-    /// The peer's run, once it has said hello.
+    /// The peer's run ID, once its hello has arrived.
     run: AtomicU64,
-    /// Frames about the connection itself; they go first.
+    /// Control frames, which are sent first.
     own: Mutex<VecDeque<Frame>>,
     writer: AtomicWaker,
     is_ended: AtomicBool,
@@ -87,7 +89,7 @@ impl Connection {
         self.writer.wake();
     }
 
-    /// Sends nothing more. The peer does the same when it has read the end.
+    /// Stops sending. The peer does the same when it reads end-of-stream.
     pub(crate) fn end(&self) {
         self.is_ended.store(true, Ordering::Release);
         self.wake();
@@ -105,14 +107,14 @@ impl Connection {
     }
 }
 
-/// What goes out on a connection, as the body of a request or of a response.
+/// The outgoing stream of a connection, as the body of a request or a response.
 pub(crate) struct Outgoing {
     connection: Arc<Connection>,
     queue: Arc<Queue>,
     gathered: BytesMut,
-    /// The rest of a message whose beginning was gathered.
+    /// The rest of a message whose header is already in the batch.
     long: Option<Bytes>,
-    /// What ends a response. A request has none.
+    /// The trailers that end a response. `None` for a request.
     trailers: Option<HeaderMap>,
 }
 
@@ -158,7 +160,8 @@ impl Outgoing {
     }
 }
 
-/// What precedes the bytes of a message: the header of gRPC, and `Frame.message` as protobuf writes it.
+/// Writes the prefix of a message: the gRPC header and the protobuf tag and length of
+/// `Frame.message`.
 fn put_frame_header(len: usize, to: &mut BytesMut) {
     const MESSAGE: u8 = (1 << 3) | 2;
     let prefix = 1 + prost::length_delimiter_len(len);
@@ -168,7 +171,7 @@ fn put_frame_header(len: usize, to: &mut BytesMut) {
     let _ = prost::encode_length_delimiter(len, to);
 }
 
-/// The same for a message between two other nodes: `Frame.passed`.
+/// Writes the prefix of a relayed message (`Frame.passed`).
 fn put_passed_header(from: u64, to: u64, len: usize, gathered: &mut BytesMut) {
     const PASSED: u8 = (6 << 3) | 2;
     const MESSAGE: u8 = (3 << 3) | 2;
@@ -220,7 +223,7 @@ impl http_body::Body for Outgoing {
 
 /// How a connection ended.
 enum End {
-    /// In order: the peer has sent everything that it began.
+    /// Clean shutdown: the peer has sent everything that it started.
     Ended,
     Broken(Status),
     Silent,
@@ -246,10 +249,10 @@ pub(crate) async fn receive(
     };
     let error = match &end {
         End::Ended => None,
-        End::Broken(status) => Some(format!("the connection broke: {}", grpc::cause(status))),
-        End::Silent => Some("it is silent".to_owned()),
+        End::Broken(status) => Some(format!("connection lost: {}", grpc::cause(status))),
+        End::Silent => Some("stopped responding".to_owned()),
     };
-    // On a connection that this side has ended, nothing but the peer's end is awaited.
+    // Once this side has ended a connection, it only waits for the peer's end-of-stream.
     if matches!(end, End::Silent) && !connection.is_ended.load(Ordering::Acquire) {
         peer.kill_connections();
     }
@@ -259,7 +262,7 @@ pub(crate) async fn receive(
         shared.lost(&peer, lane, error);
     }
     if let End::Ended = end {
-        // Time for this side's own end to be sent. Then the one who dialed closes the socket.
+        // Allow time to send this side's end-of-stream. The dialing side then closes the socket.
         clock::sleep(TICK * SILENT_TICKS).await;
     }
     connection.kill();
@@ -279,7 +282,7 @@ async fn receive_and_watch(
     let (mut silent, mut ticks) = (0, 0);
     let mut tick = pin!(clock::sleep(TICK));
     loop {
-        // Messages first: this process itself may have stood still, and then they wait in the socket.
+        // Poll messages first: if this process was paused, they are waiting in the socket.
         let next = match select(pin!(frames.message()), tick.as_mut()).await {
             Either::Left((next, _)) => Some(next),
             Either::Right(_) => None,
@@ -289,7 +292,7 @@ async fn receive_and_watch(
             if silent > SILENT_TICKS {
                 return End::Silent;
             }
-            // The first tick after a message is no silence yet.
+            // The first tick after a message does not count as silence.
             if silent > 1 || ticks % CLOCK_TICKS == 0 {
                 ask();
             }
@@ -315,7 +318,7 @@ async fn take(shared: &Shared, peer: &Peer, lane: Lane, connection: &Connection,
         Some(What::Reaches(reaches)) => peer.set_reached(reaches.nodes),
         Some(What::Passed(passed)) => shared.pass_on(peer.node, lane, passed).await,
         Some(What::Pong(pong)) => peer.compare_clocks(pong.asked_ms, pong.wall_ms),
-        // Of a later version.
+        // A frame from a later version.
         Some(What::Hello(_)) | None => {}
     }
 }

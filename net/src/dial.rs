@@ -1,9 +1,9 @@
-//! Connecting to a peer, one connection for each lane that has none.
+//! Dials a peer, opening one connection for each traffic class that lacks one.
 //!
 //! Always true:
-//! * an attempt begins at once; after a failure the next one waits, up to a second or two, with jitter;
-//! * the same error is logged once, and not at every attempt;
-//! * an address is resolved at each attempt.
+//! * the first attempt starts immediately; retries back off with jitter, up to a second or two;
+//! * a repeated error is logged once, not on every attempt;
+//! * the address is resolved on every attempt.
 
 use std::io;
 use std::sync::Arc;
@@ -29,33 +29,33 @@ use crate::trust::{Stranger, key_of};
 use crate::wire::{Frame, Hello, LaneKind, frame::What};
 use crate::{MAX_MESSAGE, Shared, grpc, socket, tls};
 
-/// For one connection, from the name's resolution to the peer's hello.
+/// Timeout for one connection, from name resolution to the peer's hello.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// So that a name with a second address is not lost for the first one's silence.
+/// Timeout per resolved address, so that an unresponsive one leaves time to try the next.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_millis(1_500);
 
-/// Why a peer is not connected. The message goes on after "node 3 at HOST:PORT".
+/// Why a peer is not connected. The message is appended to "node 3 at HOST:PORT".
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DialError {
     #[error("cannot be reached: {0}")]
     Unreachable(io::Error),
-    #[error("does not speak the protocol of minikv nodes: {0}")]
+    #[error("does not speak the minikv node protocol: {0}")]
     NotTls(io::Error),
-    #[error("does not answer")]
+    #[error("does not respond")]
     Timeout,
-    #[error("answers as node {0}; correct the address of one of them")]
+    #[error("identifies as node {0}; correct the address of one of the two nodes")]
     OtherNode(u64),
     #[error("is not trusted: {0}")]
     Stranger(#[from] Stranger),
-    #[error("refuses this node: {0}")]
+    #[error("rejects this node: {0}")]
     Refused(String),
-    #[error("broke off: {0}")]
+    #[error("dropped the connection: {0}")]
     Broken(String),
 }
 
-/// Dials until each lane has a connection, or nobody needs one any more.
+/// Dials until every traffic class has a connection, or none is needed any longer.
 pub(crate) async fn dial(shared: Arc<Shared>, peer: Arc<Peer>) {
     let mut pause = FIRST_PAUSE;
     if peer.begin_to_dial() {
@@ -136,7 +136,7 @@ async fn connect_lane(shared: &Arc<Shared>, peer: &Arc<Peer>, lane: Lane) -> Res
         Some(Frame {
             what: Some(What::Hello(hello)),
         }) => connection.set_run(hello.run),
-        _ => return Err(DialError::Broken("no hello".to_owned())),
+        _ => return Err(DialError::Broken("missing hello frame".to_owned())),
     }
     closing.keep();
     shared.attach(peer, lane, &connection);
@@ -144,7 +144,7 @@ async fn connect_lane(shared: &Arc<Shared>, peer: &Arc<Peer>, lane: Lane) -> Res
         let (shared, peer) = (shared.clone(), peer.clone());
         async move {
             receive(shared, peer, lane, connection, frames).await;
-            // The last handle closes the connection.
+            // Dropping the last handle closes the connection.
             drop(http);
         }
     });
@@ -176,9 +176,9 @@ impl Drop for CloseUnlessUsed {
     }
 }
 
-/// Tries the addresses of a name one after the other.
+/// Tries each address of a host name in turn.
 async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "its name has no address");
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
     for address in lookup_host(address).await? {
         match clock::timeout(ADDRESS_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
@@ -189,11 +189,11 @@ async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
     Err(last)
 }
 
-/// An HTTP/2 connection to somebody who has the key of `chain[0]`.
+/// An HTTP/2 connection to a peer that holds the private key of `chain[0]`.
 pub(crate) struct Connected {
     pub http: SendRequest<Body>,
     pub chain: Vec<CertificateDer<'static>>,
-    /// Closes it.
+    /// Cancel this to close the connection.
     pub socket: CancellationToken,
 }
 
@@ -215,7 +215,7 @@ pub(crate) async fn connect_tls(address: &str, tls: &TlsConnector) -> Result<Con
         .map_err(|error| DialError::Broken(grpc::text(&error)))?;
     tasks.execute(async move {
         if let Err(error) = connection.await {
-            tracing::debug!(error = grpc::text(&error), "a connection to a node broke");
+            tracing::debug!(error = grpc::text(&error), "connection to a node was lost");
         }
     });
     Ok(Connected {

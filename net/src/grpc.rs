@@ -1,7 +1,7 @@
-//! gRPC over HTTP/2 connections of our own: tonic reads messages and statuses, and we write them.
+//! gRPC over our own HTTP/2 connections. tonic decodes messages and statuses, and we encode them.
 //!
-//! tonic's own transport would do more than three connections that live for days need (balancing, queues, reconnects of its own), and
-//! would copy each message into a buffer of its own.
+//! Three long-lived connections do not need what tonic's transport adds (load balancing, queues,
+//! its own reconnects), and it would copy each message into its own buffer.
 
 use std::marker::PhantomData;
 
@@ -22,12 +22,13 @@ use tonic::{Status, Streaming};
 pub(crate) const LANE: &str = "/minikv.net.Node/Lane";
 pub(crate) const JOIN: &str = "/minikv.net.Node/Join";
 
-/// A flag (not compressed) and the length.
+/// Size of the gRPC header: the compression flag (unset) and the length.
 pub(crate) const HEADER: usize = 5;
-/// What `Frame` adds to a message, at most.
+/// The maximum number of bytes that `Frame` adds to a message.
 pub(crate) const FRAME_OVERHEAD: usize = 40;
 
-/// Window of a stream and of its connection: what a peer may send before this side has read it.
+/// Flow-control window of a stream and of its connection: how much a peer may send before this side
+/// reads it.
 pub(crate) const WINDOW: u32 = 4 << 20;
 pub(crate) const MAX_HTTP_FRAME: u32 = 256 << 10;
 
@@ -36,12 +37,12 @@ pub(crate) fn put_header(len: usize, to: &mut BytesMut) {
     to.put_u32(len as u32);
 }
 
-/// One message with its header.
+/// Encodes one message with its header.
 fn framed(message: &impl Message) -> Bytes {
     let len = message.encoded_len();
     let mut framed = BytesMut::with_capacity(HEADER + len);
     put_header(len, &mut framed);
-    // There is room.
+    // The buffer has enough capacity.
     let _ = message.encode(&mut framed);
     framed.freeze()
 }
@@ -50,7 +51,7 @@ pub(crate) fn one_message(message: &impl Message) -> Body {
     Body::new(Full::new(framed(message)))
 }
 
-/// What ends a response that succeeded.
+/// The trailers of a successful response.
 pub(crate) fn ok() -> HeaderMap {
     HeaderMap::from_iter([("grpc-status", "0")].map(|(name, value)| {
         (
@@ -73,7 +74,7 @@ pub(crate) fn reply_with(message: &impl Message) -> Response<Body> {
     reply(Body::new(body))
 }
 
-/// The messages of a request.
+/// Decodes the messages of a request.
 pub(crate) fn received<T: Message + Default + 'static>(
     body: Incoming,
     max_message: usize,
@@ -81,7 +82,7 @@ pub(crate) fn received<T: Message + Default + 'static>(
     Streaming::new_request(Proto(PhantomData), body, None, Some(max_message))
 }
 
-/// Sends a request and waits for the beginning of the response.
+/// Sends a request and waits for the response headers.
 pub(crate) async fn call<T: Message + Default + 'static>(
     http: &mut SendRequest<Body>,
     path: &'static str,
@@ -120,7 +121,7 @@ pub(crate) async fn call<T: Message + Default + 'static>(
     ))
 }
 
-/// An error with its causes.
+/// Formats an error with its causes.
 pub(crate) fn text(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -134,7 +135,7 @@ pub(crate) fn text(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// What a status says, without gRPC's words around it.
+/// The message of a status, without gRPC's boilerplate.
 pub(crate) fn cause(status: &Status) -> String {
     match status.message() {
         "" => status.code().to_string(),
@@ -156,7 +157,7 @@ impl<T: Message + Default> Decoder for Proto<T> {
     }
 }
 
-/// Runs hyper's tasks for one connection, until that is closed. One of them holds the socket.
+/// Runs hyper's tasks for one connection until it is closed. One of the tasks owns the socket.
 #[derive(Clone)]
 pub(crate) struct Tasks(pub CancellationToken);
 

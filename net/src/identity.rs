@@ -1,14 +1,17 @@
-//! Who a node is: a key that it makes itself, and a certificate with which the cluster's CA binds that key to the node's number.
+//! Node identity: a key that the node generates, and a certificate in which the cluster's CA binds
+//! that key to the node ID.
 //!
 //! ```text
 //!   NodeKey ── its public key ──> Authority ── "node-3.CLUSTER.minikv", 90 days ──> certificate
 //! ```
 //! Always true:
-//! * a private key never leaves its node. Joining sends the public key only;
+//! * a private key never leaves its node. Joining sends only the public key;
 //! * a certificate names exactly one node of one cluster;
-//! * the CA's certificate does not expire, because every node would have to learn a new one at the same time.
+//! * the CA certificate does not expire, because all nodes would have to switch to a new one at the
+//!   same time.
 //!
-//! Elsewhere: who is behind a certificate that a peer shows (`trust`), where keys are kept (the server).
+//! Elsewhere: identifying a peer from its certificate (`trust`), where keys are stored (the
+//! server).
 
 use std::time::Duration;
 
@@ -25,10 +28,10 @@ use zeroize::Zeroizing;
 use crate::NetError;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// How long a node's certificate is valid. It should be renewed at half of that.
+/// How long a node certificate is valid. It should be renewed halfway through.
 pub const CERTIFICATE_DAYS: u32 = 90;
 
-/// What precedes the 65 bytes of a P-256 key in its SubjectPublicKeyInfo.
+/// The bytes that precede the 65-byte P-256 key in its SubjectPublicKeyInfo.
 const P256_PREFIX: [u8; 26] = [
     0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a,
     0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00,
@@ -42,7 +45,7 @@ pub(crate) fn sha256(bytes: &[u8]) -> [u8; 32] {
     print
 }
 
-/// The key by which a node proves who it is.
+/// The key with which a node proves its identity.
 pub struct NodeKey {
     pair: KeyPair,
 }
@@ -55,11 +58,11 @@ impl std::fmt::Debug for NodeKey {
 
 impl NodeKey {
     /// # Panics
-    /// If the operating system returns no randomness. The key could be guessed then.
+    /// If the operating system provides no randomness, because the key would be predictable.
     pub fn generate() -> NodeKey {
         match KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256) {
             Ok(pair) => NodeKey { pair },
-            Err(error) => panic!("could not make a key: {error}"),
+            Err(error) => panic!("failed to generate a key: {error}"),
         }
     }
 
@@ -72,12 +75,12 @@ impl NodeKey {
         Zeroizing::new(self.pair.serialize_pem())
     }
 
-    /// SHA-256 of the public key. The cluster knows a node by it.
+    /// SHA-256 of the public key. The cluster identifies a node by it.
     pub fn name(&self) -> [u8; 32] {
         sha256(&self.public_key())
     }
 
-    /// As [`Authority::certify`] takes it: the SubjectPublicKeyInfo in DER.
+    /// The SubjectPublicKeyInfo in DER, as [`Authority::certify`] expects it.
     pub fn public_key(&self) -> Vec<u8> {
         self.pair.subject_public_key_info()
     }
@@ -86,7 +89,7 @@ impl NodeKey {
         PrivatePkcs8KeyDer::from(self.pair.serialize_der()).into()
     }
 
-    /// For a machine that is no node yet: it shows its key, and nobody vouches for it.
+    /// A self-signed certificate, with which a machine that is not yet a node presents its key.
     pub(crate) fn self_signed(&self) -> Result<CertificateDer<'static>, NetError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = named("minikv: asks to join");
@@ -94,7 +97,8 @@ impl NodeKey {
     }
 }
 
-/// The only kind of key that this crate makes, from a PEM text that may hold more.
+/// Extracts a P-256 key, the only kind that this crate generates, from PEM text that may contain
+/// other blocks.
 fn key_in(pem: &str) -> Option<KeyPair> {
     let der = PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()?;
     let pair = KeyPair::try_from(&der).ok()?;
@@ -117,7 +121,7 @@ impl std::fmt::Debug for Authority {
 
 impl Authority {
     /// # Panics
-    /// If the operating system returns no randomness. The key could be guessed then.
+    /// If the operating system provides no randomness, because the key would be predictable.
     pub fn generate(cluster: u128) -> Authority {
         let made = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).and_then(|key| {
             let params = ca_params(cluster)?;
@@ -131,11 +135,11 @@ impl Authority {
         });
         match made {
             Ok(authority) => authority,
-            Err(error) => panic!("could not make a CA: {error}"),
+            Err(error) => panic!("failed to generate a CA: {error}"),
         }
     }
 
-    /// Reads what `to_pem` wrote.
+    /// Parses the output of `to_pem`.
     pub fn from_pem(pem: &str) -> Result<Authority, NetError> {
         let certificate = certificate_in(pem)?;
         let key = key_in(pem).ok_or(NetError::UnreadableKey)?;
@@ -172,13 +176,14 @@ impl Authority {
         sha256(&self.certificate)
     }
 
-    /// The certificate of a node, in PEM. `public_key`: see [`NodeKey::public_key`]. `now`: in Unix seconds.
+    /// Issues a node certificate in PEM. For `public_key`, see [`NodeKey::public_key`]. `now` is in
+    /// Unix seconds.
     pub fn certify(&self, node: u64, public_key: &[u8], now: u64) -> Result<String, NetError> {
         let public_key = P256Key::of_der(public_key).ok_or(NetError::UnreadableKey)?;
         let name = name_of(node, self.cluster);
         let mut params = CertificateParams::new([name.clone()])?;
         params.distinguished_name = named(&name);
-        // Since yesterday, for peers whose clock is behind.
+        // Backdated by a day, for peers whose clock is behind.
         let today = date_time_ymd(1970, 1, 1) + Duration::from_secs(now);
         params.not_before = today - DAY;
         params.not_after = today + DAY * CERTIFICATE_DAYS;
@@ -206,7 +211,7 @@ pub(crate) fn certificate_in(pem: &str) -> Result<CertificateDer<'static>, NetEr
 }
 
 fn ca_params(cluster: u128) -> Result<CertificateParams, rcgen::Error> {
-    // Not before 1975 and not after 4096, by default.
+    // By default, valid from 1975 to 4096.
     let mut params = CertificateParams::new([format!("{cluster:032x}{ENDING}")])?;
     params.distinguished_name = named(&format!("minikv cluster {cluster:032x}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -222,12 +227,12 @@ fn named(common_name: &str) -> DistinguishedName {
 
 const ENDING: &str = ".minikv";
 
-/// How a certificate names a node.
+/// The DNS name of a node in its certificate.
 pub(crate) fn name_of(node: u64, cluster: u128) -> String {
     format!("node-{node}.{cluster:032x}{ENDING}")
 }
 
-/// The node and the cluster of such a name.
+/// Parses the node and cluster IDs from such a name.
 pub(crate) fn node_in(name: &str) -> Option<(u64, u128)> {
     let (node, cluster) = name.strip_prefix("node-")?.split_once('.')?;
     Some((node.parse().ok()?, cluster_in(cluster)?))
@@ -237,7 +242,7 @@ fn cluster_in(name: &str) -> Option<u128> {
     u128::from_str_radix(name.strip_suffix(ENDING)?, 16).ok()
 }
 
-/// A public key of somebody else.
+/// Another machine's public key.
 struct P256Key<'a>(&'a [u8]);
 
 impl P256Key<'_> {
@@ -265,7 +270,7 @@ mod tests {
     const NOW: u64 = 1_795_000_000;
 
     #[test]
-    fn keys_and_authorities_stay_the_same_when_they_are_stored() {
+    fn keys_and_authorities_round_trip_through_pem() {
         let key = NodeKey::generate();
         assert_eq!(NodeKey::from_pem(&key.to_pem()).unwrap().name(), key.name());
         let authority = Authority::generate(7);
@@ -277,9 +282,9 @@ mod tests {
         assert!(certificate.contains("BEGIN CERTIFICATE"));
     }
 
-    /// Whoever mixes up files learns it at once, and not from peers that refuse the node.
+    /// Mixed-up files are reported immediately, not later when peers reject the node.
     #[test]
-    fn damaged_or_mixed_up_files_are_refused() {
+    fn corrupt_or_mismatched_files_are_rejected() {
         let (one, other) = (Authority::generate(1), Authority::generate(1));
         let mixed = format!("{}{}", one.certificate_pem(), *NodeKey::generate().to_pem());
         assert!(matches!(
@@ -298,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_as_they_were_written() {
+    fn node_names_round_trip() {
         let name = name_of(u64::MAX, u128::MAX);
         assert_eq!(node_in(&name), Some((u64::MAX, u128::MAX)));
         for other in [

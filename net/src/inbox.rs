@@ -1,8 +1,9 @@
-//! Messages that have arrived and were not taken yet, from all peers.
+//! Received messages from all peers that have not been consumed yet.
 //!
 //! Always true:
-//! * urgent messages are taken first, and bulk last;
-//! * what waits is bounded by bytes for each lane. A full lane is not read from the network any more, which pushes back to the senders.
+//! * urgent messages are delivered first and bulk messages last;
+//! * each traffic class has a byte limit. A full class is not read from the network, which applies
+//!   backpressure to the senders.
 
 use std::collections::VecDeque;
 
@@ -11,7 +12,7 @@ use minikv_core::env::net::Lane;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// For each lane.
+/// The byte limit per traffic class.
 const LIMIT: usize = 8 << 20;
 
 #[derive(Default)]
@@ -28,7 +29,7 @@ struct Arrived {
 }
 
 impl Inbox {
-    /// Waits while the lane is full.
+    /// Waits while the traffic class is full.
     pub(crate) async fn put(&self, lane: Lane, from: u64, message: Bytes) {
         loop {
             let room = self.room[lane as usize].notified();

@@ -1,4 +1,4 @@
-//! How a machine becomes a node of the cluster.
+//! How a machine joins the cluster as a node.
 //!
 //! ```text
 //!   new machine                                  any node
@@ -9,8 +9,10 @@
 //!     │<── certificate, peers ───────────────────────│
 //! ```
 //! Always true:
-//! * the secret is sent only to a node whose certificate the CA with the token's fingerprint has signed;
-//! * the key that is certified is the one that the machine has shown in the handshake, which proves that it has it.
+//! * the secret is sent only to a node whose certificate is signed by the CA with the token's
+//!   fingerprint;
+//! * the certified key is the one presented in the handshake, which proves that the machine holds
+//!   it.
 
 use std::time::Duration;
 
@@ -27,21 +29,21 @@ use crate::trust::{OtherCluster, is_of_authority, public_key};
 use crate::{MAX_MESSAGE, NetError, grpc, wire};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The cluster commits entries, perhaps after an election.
+/// Allows the cluster to commit entries, possibly after an election.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Decides who joins. The server implements it.
+/// Decides which machines may join. Implemented by the server.
 pub trait Admission: Send + Sync {
     fn admit(&self, asked: JoinRequest) -> BoxFuture<'_, Result<JoinReply, NotAdmitted>>;
 }
 
-/// Told to the machine that asks.
+/// The error returned to the joining machine.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NotAdmitted {
-    /// For good.
+    /// A permanent rejection.
     #[error("{0}")]
     Refused(String),
-    /// Another node, or this one in a moment, may say something else.
+    /// A retry on another node, or later on this one, may succeed.
     #[error("{0}")]
     NotNow(String),
 }
@@ -50,15 +52,16 @@ pub enum NotAdmitted {
 pub struct JoinRequest {
     /// From the token.
     pub secret: String,
-    /// Taken from the TLS connection. What the asking side sets here is not sent.
+    /// Taken from the TLS connection. A value set by the joining side is not sent.
     pub public_key: Vec<u8>,
     pub zone: String,
     pub weight: u32,
-    /// The node whose place this one takes. 0: none.
+    /// The node that this one replaces, or 0 for none.
     pub replaces: u64,
-    /// Where peers reach it: HOST:PORT.
+    /// The address at which peers reach it, as HOST:PORT.
     pub address: String,
-    /// Milliseconds by which its clock is ahead of this node's. What the asking side sets here is not sent.
+    /// Milliseconds by which its clock is ahead of this node's. A value set by the joining side is
+    /// not sent.
     pub clock_ahead_ms: i64,
 }
 
@@ -76,24 +79,25 @@ pub struct JoinReply {
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     #[error(
-        "{address} {why}; name a node of the cluster that runs, by the address of its port for nodes"
+        "{address} {why}; specify the cluster address of a running node"
     )]
     Unreachable { address: String, why: String },
     #[error(
-        "{address} belongs to another cluster than the token; make a token there with `minikv cluster token`"
+        "{address} belongs to a different cluster than the token; create a token there with `minikv cluster token`"
     )]
     OtherCluster { address: String },
     #[error(
         "the certificate of {address} is not valid at this time; compare the clocks of both machines"
     )]
     Clock { address: String },
-    #[error("{address} did not let this machine join: {why}")]
+    #[error("{address} rejected the join request: {why}")]
     Refused { address: String, why: String },
     #[error(transparent)]
     Key(#[from] NetError),
 }
 
-/// Asks the node at `address` to let this machine join its cluster. `fingerprint`: of the cluster's CA, from the token.
+/// Sends a join request to the node at `address`. `fingerprint` is that of the cluster's CA, from
+/// the token.
 pub async fn ask_to_join(
     address: &str,
     fingerprint: &[u8; 32],
@@ -151,12 +155,12 @@ pub async fn ask_to_join(
     };
     reply.ok_or_else(|| {
         unreachable(DialError::Broken(
-            "its answer was not understood".to_owned(),
+            "invalid response".to_owned(),
         ))
     })
 }
 
-/// `None`: the machine has shown no key.
+/// Returns `None` if the machine presented no key.
 pub(crate) fn request_of(
     asked: wire::JoinRequest,
     chain: &[CertificateDer<'_>],

@@ -4,19 +4,21 @@
 //!   core ── send ──> peer: three queues ──> three connections, one for each lane ──> the peer's inbox ──> receive ── core
 //! ```
 //! Always true:
-//! * three connections to a peer carry all groups, both ways. Who needs one and has none dials. So a node whose new address a peer
-//!   does not know yet is answered on the connections that it opens itself;
-//! * messages are exchanged with nodes of this cluster only (`trust`);
-//! * what waits is bounded in bytes, for each peer and lane, on both sides. Messages are bounded in length;
-//! * a message arrives whole, or not at all. With a connection the messages are lost that were on their way;
-//! * two nodes without a connection reach each other through a third one (`relay`).
+//! * three connections per peer carry the traffic of all groups in both directions. Either side
+//!   dials when it needs a connection, so a node whose new address is not yet known gets responses
+//!   on the connections that it opened;
+//! * messages are exchanged only with nodes of this cluster (`trust`);
+//! * queues are bounded in bytes, per peer and traffic class, on both sides. Message length is
+//!   bounded too;
+//! * a message arrives whole or not at all. Messages in flight are lost when their connection is;
+//! * two nodes without a direct connection communicate through a third (`relay`).
 //!
-//! Elsewhere: what the messages say (`peer.proto`), who may join (the server's [`Admission`]), and how nodes are simulated
-//! (`minikv_core::env::sim`).
+//! Elsewhere: message contents (`peer.proto`), which machines may join (the server's
+//! [`Admission`]), and simulated nodes (`minikv_core::env::sim`).
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
-    reason = "the sockets between nodes, and the resolution of their names; clock, tasks and randomness come from env"
+    reason = "this crate owns the sockets and name resolution between nodes; clock, tasks and randomness come from env"
 )]
 
 mod accept;
@@ -64,12 +66,12 @@ use queue::{Letter, NotTaken};
 use tls::Tls;
 use trust::{Stranger, Trust};
 
-/// The longest message. Entries and frames are at most 1 MiB, and some messages carry two.
+/// The maximum message length. Entries and frames are at most 1 MiB, and some messages carry two.
 pub const MAX_MESSAGE: usize = 4 << 20;
 
-/// A removed node can still ask whether it was removed, for so long.
+/// Grace period in which a removed node can still find out that it was removed.
 const FAREWELL: Duration = Duration::from_secs(5);
-/// Until the other node ends the second of two connections that were dialed at the same moment.
+/// Delay before the duplicate connection is closed when both nodes dialed at the same time.
 const SECOND_CONNECTION_FOR: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
@@ -78,38 +80,39 @@ pub enum NetError {
     UnreadableKey,
     #[error("the certificate cannot be read")]
     UnreadableCertificate,
-    #[error("the certificate belongs to another private key")]
+    #[error("the certificate does not match the private key")]
     OtherKey,
-    #[error("the certificate is not that of node {node} of cluster {cluster:032x}")]
+    #[error("the certificate was not issued to node {node} of cluster {cluster:032x}")]
     OtherNode { node: u64, cluster: u128 },
-    #[error("cannot make a certificate: {0}")]
+    #[error("cannot create a certificate: {0}")]
     Certify(#[from] rcgen::Error),
     #[error("cannot use the key or the certificate: {0}")]
     Tls(#[source] rustls::Error),
 }
 
-/// What makes this process a node of the cluster.
+/// The credentials that make this process a node of the cluster.
 #[derive(Debug)]
 pub struct Membership {
     pub cluster: u128,
     pub node: u64,
     /// The certificate of the cluster's CA.
     pub authority_pem: String,
-    /// This node's, by that CA.
+    /// This node's certificate, issued by that CA.
     pub certificate_pem: String,
     pub key: NodeKey,
 }
 
-/// How a peer is reached at this moment.
+/// The current state of the link to a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Link {
     pub node: u64,
-    /// Empty: not known.
+    /// Empty if unknown.
     pub address: String,
     pub connected: bool,
     /// Why it is not connected.
     pub error: Option<String>,
-    /// Milliseconds by which the peer's clock is ahead of this one; `None` until they were compared.
+    /// Milliseconds by which the peer's clock is ahead of this node's. `None` until they have been
+    /// compared.
     pub clock_difference_ms: Option<i64>,
 }
 
@@ -121,10 +124,10 @@ pub struct Network {
     accepting: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What all connections use.
+/// State shared by all connections.
 pub(crate) struct Shared {
     node: u64,
-    /// Differs in every run of this node.
+    /// Changes each time this node starts.
     run: u64,
     trust: Trust,
     tls: RwLock<Tls>,
@@ -134,7 +137,7 @@ pub(crate) struct Shared {
 }
 
 impl Network {
-    /// Answers on `listener` from now on. Peers are dialed when something is sent to them.
+    /// Starts accepting on `listener`. Peers are dialed when something is sent to them.
     pub fn start(
         membership: Membership,
         listener: TcpListener,
@@ -146,7 +149,8 @@ impl Network {
         Ok(network)
     }
 
-    /// Dials its peers, and nobody can dial it. They answer on the connections that it opens.
+    /// Creates a network that dials its peers but cannot be dialed. Peers respond on the
+    /// connections that it opens.
     pub fn without_port(membership: Membership) -> Result<Arc<Network>, NetError> {
         let Membership {
             cluster,
@@ -174,7 +178,7 @@ impl Network {
         }))
     }
 
-    /// Shows this certificate from now on, for the same key. Connections stay.
+    /// Switches to a new certificate for the same key. Existing connections stay open.
     pub fn renew(&self, certificate_pem: &str) -> Result<(), NetError> {
         let (node, cluster) = (self.shared.node, self.shared.trust.cluster);
         let tls = tls_of(certificate_pem, &self.authority, &self.key, node, cluster)?;
@@ -182,7 +186,7 @@ impl Network {
         Ok(())
     }
 
-    /// All peers that are known, by number.
+    /// All known peers, sorted by node ID.
     pub fn links(&self) -> Vec<Link> {
         let peers: Vec<Arc<Peer>> = self.shared.peers.read().values().cloned().collect();
         let link = |peer: &Arc<Peer>| {
@@ -191,8 +195,8 @@ impl Network {
                 &mut link.error,
                 self.shared.node_between(peer, Lane::Urgent),
             ) {
-                // A `String` takes everything.
-                let _ = write!(error, "; node {} passes messages on", between.node);
+                // Writing to a `String` cannot fail.
+                let _ = write!(error, "; relaying through node {}", between.node);
             }
             link
         };
@@ -204,7 +208,7 @@ impl Network {
         self.shared.stop();
         let accepting = self.accepting.lock().take();
         if let Some(accepting) = accepting {
-            // It was cancelled.
+            // The task was canceled.
             let _ = accepting.await;
         }
     }
@@ -230,7 +234,7 @@ fn tls_of(
     if trust::public_key(&certificate) != Some(key.public_key()) {
         return Err(NetError::OtherKey);
     }
-    // The CA goes along for those who join: they know its fingerprint only.
+    // Include the CA certificate for joining machines, which only know its fingerprint.
     Tls::new(vec![certificate, authority.clone()], key).map_err(NetError::Tls)
 }
 
@@ -256,7 +260,8 @@ impl Net for Network {
         let queue = peer.queue(lane);
         let letter = match queue.push(message.into()) {
             Ok(()) => {
-                // It waits for a connection. An attempt that ended at this moment would leave it there.
+                // The message is waiting for a connection. If the dial attempt just ended, it would
+                // be stranded.
                 if !queue.is_connected() {
                     self.shared.open(&peer, lane);
                 }
@@ -309,7 +314,7 @@ impl Shared {
         }
     }
 
-    /// Which node has shown these certificates.
+    /// Identifies the node that presented these certificates.
     fn identify(&self, chain: &[CertificateDer<'_>]) -> Result<u64, Stranger> {
         let shown = chain.first().ok_or(Stranger::NoNode)?;
         self.trust.identify(shown, clock::wall_ms() / 1000)
@@ -326,7 +331,7 @@ impl Shared {
     fn know(self: &Arc<Self>, mut others: Vec<KnownPeer>) {
         others.retain(|peer| peer.node != self.node);
         for peer in &mut others {
-            // Not the SHA-256 of a key: nothing is known of it.
+            // Not a SHA-256 hash, so treat the key as unknown.
             if peer.key.len() != 32 {
                 peer.key.clear();
             }
@@ -344,9 +349,9 @@ impl Shared {
             let peer = self.peer_or_new(node);
             tracing::info!(
                 node,
-                "a node was removed from the cluster: its connections end"
+                "a node was removed from the cluster; closing its connections"
             );
-            // Nobody dials it any more.
+            // Stop dialing it.
             peer.set_address(String::new());
             let shared = self.clone();
             self.spawn(async move {
@@ -359,7 +364,8 @@ impl Shared {
         }
     }
 
-    /// Whether messages for a lane without connection are taken, because the peer is being dialed for the first time.
+    /// Returns whether a queue without a connection accepts messages, which it does during the
+    /// first dial attempt.
     fn open(self: &Arc<Self>, peer: &Arc<Peer>, lane: Lane) -> bool {
         let opening = peer.open();
         if opening == Opening::No {
@@ -374,13 +380,13 @@ impl Shared {
 
     fn attach(self: &Arc<Self>, peer: &Arc<Peer>, lane: Lane, connection: &Arc<Connection>) {
         let is_second = peer.queue(lane).attach(connection.clone());
-        // `stop` and `know` have closed those that there were.
+        // `stop` and `know` only closed the connections that existed at the time.
         if self.stopped.is_cancelled() || !self.trust.is_still(peer.node, &connection.key) {
             connection.kill();
         }
         self.tell_reached();
         if peer.missing().is_empty() && peer.clear_error() {
-            tracing::info!(node = peer.node, "the node is connected again");
+            tracing::info!(node = peer.node, "reconnected to node");
         }
         if is_second && self.node > peer.node {
             let (node, peer) = (self.node, peer.clone());
@@ -391,7 +397,7 @@ impl Shared {
         }
     }
 
-    /// A lane has lost its last connection.
+    /// Handles the loss of the last connection of a traffic class.
     fn lost(self: &Arc<Self>, peer: &Arc<Peer>, lane: Lane, error: Option<String>) {
         if self.stopped.is_cancelled() {
             return;
@@ -412,7 +418,8 @@ impl Shared {
     }
 }
 
-/// Forgets a peer that has gone and that nobody can dial. Processes without a port come and go under ever new numbers.
+/// Forgets a disconnected peer that cannot be dialed. Processes without a port come and go, each
+/// time with a new ID.
 async fn forget(shared: Arc<Shared>, node: u64) {
     loop {
         clock::sleep(FAREWELL).await;
@@ -421,7 +428,7 @@ async fn forget(shared: Arc<Shared>, node: u64) {
         if !peer.address().is_empty() || peer.missing().len() < Lane::ALL.len() {
             return;
         }
-        // Whoever else holds it may be about to connect it.
+        // Another holder may be about to attach a connection.
         if Arc::strong_count(peer) == 1 {
             peers.remove(&node);
             return;
@@ -432,7 +439,7 @@ async fn forget(shared: Arc<Shared>, node: u64) {
 fn hex(bytes: &[u8]) -> String {
     let mut hex = String::new();
     for byte in bytes {
-        // A `String` takes everything.
+        // Writing to a `String` cannot fail.
         let _ = write!(hex, "{byte:02x}");
     }
     hex

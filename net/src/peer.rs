@@ -1,4 +1,4 @@
-//! One peer: its address, its three queues, and what is known of the way to it.
+//! One peer: its address, its three queues, and the state of the link to it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,37 +12,38 @@ use tokio::sync::Notify;
 use crate::Link;
 use crate::queue::Queue;
 
-/// What may wait to be sent, in bytes: votes and heartbeats, entries and questions, frames.
+/// Send queue limits in bytes, for votes and heartbeats, entries and requests, and frames.
 const LIMITS: [usize; 3] = [1 << 20, 8 << 20, 8 << 20];
 
-/// A peer to which nobody has sent anything for so long is not dialed again.
+/// A peer is not redialed if nothing has been sent to it for this long.
 const WANTED_FOR: Duration = Duration::from_secs(10);
 
 pub(crate) struct Peer {
     pub node: u64,
     queues: [Arc<Queue>; 3],
     state: Mutex<State>,
-    /// The address changed: there is no reason to wait with the next attempt.
+    /// Notified when the address changes, so that the next attempt starts immediately.
     pub has_moved: Notify,
 }
 
 #[derive(Default)]
 struct State {
-    /// Empty: not known. The peer may dial.
+    /// Empty if unknown. The peer can still dial this node.
     address: String,
     dialing: Dialing,
     wanted_at: Option<Instant>,
     dialed_at: Option<Instant>,
-    /// Why the peer could not be reached the last time. `None` while it is connected.
+    /// The last connection error. `None` while the peer is connected.
     error: Option<String>,
     /// Milliseconds by which the peer's clock is ahead.
     clock_difference: Option<i64>,
     is_clock_apart: bool,
-    /// The nodes to which the peer has a connection. It says so again on each new connection.
+    /// The nodes to which the peer is connected. It resends the list on each new connection.
     reaches: Vec<u64>,
 }
 
-/// Whether clocks are certainly more than a second apart. The answer was written at some moment of the round trip.
+/// Whether the clocks definitely differ by more than a second. The response may have been written
+/// at any point in the round trip.
 fn are_apart(difference_ms: i64, round_trip_ms: u64) -> bool {
     difference_ms.unsigned_abs() > 1_000 + round_trip_ms / 2
 }
@@ -51,16 +52,16 @@ fn are_apart(difference_ms: i64, round_trip_ms: u64) -> bool {
 enum Dialing {
     #[default]
     No,
-    /// Messages wait for its end.
+    /// The first attempt is in progress, and messages are queued until it ends.
     First,
-    /// An attempt failed. Until one succeeds, nothing is taken.
+    /// An attempt failed. No messages are accepted until one succeeds.
     Again,
 }
 
-/// Whether a queue without connection may take messages.
+/// Whether a queue without a connection may accept messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Opening {
-    /// The caller begins to dial.
+    /// The caller must start dialing.
     Begins,
     UnderWay,
     No,
@@ -92,7 +93,7 @@ impl Peer {
         }
     }
 
-    /// Lanes without a connection.
+    /// Traffic classes without a connection.
     pub(crate) fn missing(&self) -> Vec<Lane> {
         let lanes = Lane::ALL.into_iter();
         lanes
@@ -106,7 +107,7 @@ impl Peer {
         }
     }
 
-    /// Closes connections to whoever has another key than this one.
+    /// Closes connections that were authenticated with a different key.
     pub(crate) fn kill_connections_of_others(&self, key: &Bytes) {
         for queue in &self.queues {
             queue.kill_connections(|connection| connection.key != *key);
@@ -129,13 +130,14 @@ impl Peer {
         }
     }
 
-    /// Dialing begins. Whether it began a moment ago already: then the peer ends each connection at once.
+    /// Records that dialing starts. Returns whether it also started a moment ago, which means that
+    /// the peer closes each connection immediately.
     pub(crate) fn begin_to_dial(&self) -> bool {
         let last = self.state.lock().dialed_at.replace(clock::now());
         last.is_some_and(|at| at.elapsed() < Duration::from_secs(1))
     }
 
-    /// Ends dialing, unless a lane has lost its connection meanwhile.
+    /// Stops dialing, unless a connection was lost in the meantime.
     pub(crate) fn has_dialed(&self) -> bool {
         let mut state = self.state.lock();
         let is_done = self.missing().is_empty();
@@ -145,7 +147,7 @@ impl Peer {
         is_done
     }
 
-    /// Whether to try again: somebody wants to send something.
+    /// Whether to retry, because there was a recent attempt to send.
     pub(crate) fn is_still_wanted(&self) -> bool {
         let mut state = self.state.lock();
         let wanted = state.wanted_at.is_some_and(|at| at.elapsed() < WANTED_FOR);
@@ -156,7 +158,7 @@ impl Peer {
         true
     }
 
-    /// What waits for the peer is dropped. Whether this error is new.
+    /// Drops the messages queued for the peer. Returns whether this error is new.
     pub(crate) fn failed(&self, error: &str) -> bool {
         let mut state = self.state.lock();
         state.dialing = Dialing::Again;
@@ -167,7 +169,7 @@ impl Peer {
         self.note_error(error)
     }
 
-    // ---- messages that go through the peer (`relay`) ----
+    // ---- messages relayed through the peer (`relay`) ----
 
     pub(crate) fn set_reached(&self, nodes: Vec<u64>) {
         self.state.lock().reaches = nodes;
@@ -177,7 +179,7 @@ impl Peer {
         self.state.lock().reaches.contains(&node)
     }
 
-    // ---- what is told about the link ----
+    // ---- link status ----
 
     /// Whether this error is new.
     pub(crate) fn note_error(&self, error: &str) -> bool {
@@ -187,12 +189,13 @@ impl Peer {
         is_new
     }
 
-    /// The peer is connected. Whether there was an error before.
+    /// Marks the peer as connected. Returns whether there was an error before.
     pub(crate) fn clear_error(&self) -> bool {
         self.state.lock().error.take().is_some()
     }
 
-    /// From the answer to a ping that was sent at `asked`, by this node's clock. Half of the way back is taken off.
+    /// Estimates the clock offset from the response to a ping sent at `asked` by this node's clock,
+    /// correcting for half of the round trip.
     pub(crate) fn compare_clocks(&self, asked: u64, theirs: u64) {
         let now = clock::wall_ms();
         let middle = asked / 2 + now / 2;
@@ -206,7 +209,7 @@ impl Peer {
             tracing::warn!(
                 node = self.node,
                 ahead_ms = difference,
-                "the clocks of this node and another one are more than a second apart; let NTP set both"
+                "the clocks of this node and a peer differ by more than a second; synchronize both with NTP"
             );
         }
     }
@@ -228,7 +231,7 @@ impl Peer {
 mod tests {
     use super::*;
 
-    /// A process that stood still between question and answer has no wrong clock.
+    /// A process that was paused between ping and pong is not mistaken for clock skew.
     #[test]
     fn clocks_are_reported_when_they_are_a_second_apart() {
         assert!(!are_apart(900, 2) && !are_apart(-900, 2));

@@ -1,17 +1,19 @@
-//! Messages that wait to be sent to one peer on one lane, and the connection that takes them.
+//! The send queue for one peer and one traffic class, and the connection that drains it.
 //!
 //! ```text
 //!   send ──> waiting (bounded by bytes) ──> the newest connection
 //! ```
 //! Always true:
-//! * what waits is bounded. As long as less than the limit waits, one more message is taken, however long it is;
-//! * a queue without a connection takes messages only while the first attempt to connect is under way. When that fails it is emptied,
-//!   so that nobody waits for a peer that cannot be reached;
-//! * messages go out in the order in which they came, on one connection at a time. What a connection has taken is lost with it.
+//! * the queue is bounded. While it is below the limit, it accepts one more message of any length;
+//! * a queue without a connection accepts messages only during the first connection attempt. If
+//!   that fails, the queue is emptied, so that no sender waits for an unreachable peer;
+//! * messages are sent in FIFO order, on one connection at a time. Messages handed to a connection
+//!   are lost with it.
 //!
-//! **Two connections.** Both nodes may have dialed at the same moment. The newest one is used, and the node with the higher number ends
-//! the one that it dialed. Whoever dials has no connection of this lane, and a new run of the peer has none at all: older ones that
-//! contradict this are dead, even if the kernel does not know it yet.
+//! **Two connections.** Both nodes may dial at the same time. The newest connection is used, and
+//! the node with the higher ID closes the one that it dialed. A node dials only if it has no
+//! connection of this class, and a restarted peer has none at all. Older connections that
+//! contradict this are dead, even if the kernel has not noticed yet.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,7 +34,8 @@ pub(crate) enum NotTaken {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Letter {
     pub message: Bytes,
-    /// `None`: it is for the peer itself. Otherwise the peer passes it on, or gets it from another node: from whom, and to whom.
+    /// The original sender and final recipient of a relayed message. `None` for a direct message to
+    /// the peer.
     pub between: Option<(u64, u64)>,
 }
 
@@ -46,7 +49,7 @@ impl From<Bytes> for Letter {
 pub(crate) struct Queue {
     limit: usize,
     state: Mutex<State>,
-    /// Tells one waiting sender that there is room, or no connection any more.
+    /// Wakes one waiting sender when capacity is available or the connection is gone.
     room: Arc<Notify>,
 }
 
@@ -56,7 +59,7 @@ struct State {
     bytes: usize,
     /// The newest is last.
     connections: Vec<Arc<Connection>>,
-    /// The first attempt to connect is under way.
+    /// The first connection attempt is in progress.
     is_opening: bool,
 }
 
@@ -89,7 +92,8 @@ impl Queue {
         if state.is_closed() {
             return Err(NotTaken::Closed(letter));
         }
-        // The same rule as for those who wait: who is told of room gets some, however long the message is.
+        // Same rule as for waiting senders: one that is woken can always enqueue, however long its
+        // message is.
         if !state.has_room(self.limit) {
             return Err(NotTaken::Full);
         }
@@ -120,8 +124,8 @@ impl Queue {
         Some(letter)
     }
 
-    /// Resolves when a message may be taken again, or there is no connection. Senders are woken one after the other, so that they do
-    /// not all encode a message for the room of one.
+    /// Resolves when the queue has capacity again or has no connection. Senders are woken one at a
+    /// time, so that they do not all encode a message when only one fits.
     pub(crate) fn room(self: &Arc<Queue>) -> impl Future<Output = ()> + Send + use<> {
         let queue = self.clone();
         async move {
@@ -140,7 +144,7 @@ impl Queue {
         !self.state.lock().connections.is_empty()
     }
 
-    /// The connection that takes what is sent.
+    /// The connection currently used for sending.
     pub(crate) fn connection(&self) -> Option<Arc<Connection>> {
         self.state.lock().connections.last().cloned()
     }
@@ -150,12 +154,12 @@ impl Queue {
         self.state.lock().connections.len()
     }
 
-    /// Takes messages from now on, until the attempt to connect has ended.
+    /// Accepts messages until the connection attempt ends.
     pub(crate) fn open(&self) {
         self.state.lock().is_opening = true;
     }
 
-    /// The attempt to connect failed.
+    /// Called when the connection attempt has failed.
     pub(crate) fn give_up(&self) {
         let mut state = self.state.lock();
         state.is_opening = false;
@@ -166,7 +170,7 @@ impl Queue {
         }
     }
 
-    /// Uses this connection from now on. Whether there is another one, which the other node dialed.
+    /// Switches to this connection. Returns whether there is also one that the other node dialed.
     pub(crate) fn attach(&self, connection: Arc<Connection>) -> bool {
         let mut state = self.state.lock();
         let is_alive = |other: &Arc<Connection>| {
@@ -185,7 +189,8 @@ impl Queue {
         is_second
     }
 
-    /// Does not use this connection any more. Whether it was the last one: then the caller decides between `open` and `give_up`.
+    /// Stops using this connection. Returns whether it was the last one, in which case the caller
+    /// chooses between `open` and `give_up`.
     pub(crate) fn detach(&self, connection: &Arc<Connection>) -> bool {
         let mut state = self.state.lock();
         let before = state.connections.len();
@@ -236,9 +241,9 @@ mod tests {
 
     use super::*;
 
-    /// A sender that hears of room and is refused again would ask for ever, and let nothing else run.
+    /// A sender that is woken and then rejected again would spin forever and starve other tasks.
     #[test]
-    fn whoever_is_told_of_room_is_taken() {
+    fn push_succeeds_whenever_capacity_was_signaled() {
         let queue = Arc::new(Queue::new(10));
         queue.open();
         let message = || Letter::from(Bytes::from_static(b"sixsix"));

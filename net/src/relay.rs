@@ -1,19 +1,22 @@
-//! Messages between two nodes that have no connection to each other, through a third one that has both.
+//! Relays messages between two nodes that are not directly connected, through a third that is
+//! connected to both.
 //!
 //! ```text
 //!   node 1 ──x── node 2        a switch, a firewall rule or a route fails between two racks, and nowhere else
 //!      \           /
 //!       └─ node 3 ─┘
 //! ```
-//! Otherwise the node that does not reach the leader would refuse its clients for as long as that lasts, although a majority and
-//! the leader are there.
+//! Without relaying, a node that cannot reach the leader would reject its clients for the whole
+//! outage, even though the leader and a majority are up.
 //!
 //! Always true:
-//! * votes, heartbeats, entries and questions are passed on; bulk is not: other nodes have the same copies;
-//! * a message passes through one node only, and only through one that has said that it reaches the receiver;
-//! * nobody sends in another node's name. The node between is believed, as a node of the cluster. So it must be one that the directory
-//!   lists: a gateway has a certificate, too, and passes nothing on;
-//! * what the next connection has no room for is lost, as on any network.
+//! * votes, heartbeats, entries and requests are relayed. Bulk data is not, because other nodes
+//!   have the same copies;
+//! * a message is relayed by at most one node, and only by one that has reported a connection to
+//!   the recipient;
+//! * no node can send on behalf of another. The relay is trusted as a cluster node, so it must be
+//!   listed in the directory: a gateway also has a certificate, but never relays;
+//! * a message is dropped if the next queue is full, as on any network.
 
 use std::sync::Arc;
 
@@ -25,7 +28,7 @@ use crate::queue::Letter;
 use crate::wire::{Passed, Reaches, frame::What};
 
 impl Shared {
-    /// The node that passes messages on to this one, if there is no connection to it.
+    /// The node that can relay messages to `to`, if there is no direct connection.
     pub(crate) fn node_between(&self, to: &Peer, lane: Lane) -> Option<Arc<Peer>> {
         if lane == Lane::Bulk || to.queue(lane).is_connected() || self.trust.is_removed(to.node) {
             return None;
@@ -40,7 +43,7 @@ impl Shared {
         peers.values().find(reaches).cloned()
     }
 
-    /// Tells all peers which nodes this one reaches.
+    /// Sends all peers the list of nodes to which this one is connected.
     pub(crate) fn tell_reached(&self) {
         let peers = self.peers.read();
         let reached = peers
@@ -55,7 +58,7 @@ impl Shared {
         }
     }
 
-    /// Takes a message that came through `between`, or passes it on for `between`.
+    /// Delivers a message relayed by `between`, or forwards a message for `between`.
     pub(crate) async fn pass_on(&self, between: u64, lane: Lane, passed: Passed) {
         let Passed { from, to, message } = passed;
         if to == self.node {
@@ -70,7 +73,7 @@ impl Shared {
             && from == between
             && peer.queue(lane).is_connected()
         {
-            // It may be full.
+            // The queue may be full.
             let _ = peer.queue(lane).push(Letter {
                 message,
                 between: Some((from, to)),

@@ -1,4 +1,4 @@
-//! What all TCP connections between nodes have in common.
+//! Socket options for all TCP connections between nodes.
 
 use std::io;
 use std::time::Duration;
@@ -6,8 +6,8 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
-/// A connection on which the peer's kernel has acknowledged nothing for so long is closed. A silent peer is noticed earlier
-/// (`connection`); this is for a single connection that something on the way has dropped.
+/// A connection is closed if the peer's kernel acknowledges nothing for this long. A silent peer is
+/// detected sooner (`connection`); this covers a single connection that was dropped along the path.
 const DEAD_AFTER: Duration = Duration::from_secs(8);
 
 pub(crate) fn configure(stream: &TcpStream) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Networks on 127.0.0.1, as a server uses them.
+//! Tests of networks on 127.0.0.1, used as a server uses them.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::pin::Pin;
@@ -58,7 +58,7 @@ impl Cluster {
         start(self.membership(node, now())).await
     }
 
-    /// What a node is told about another one.
+    /// The information that a node is given about a peer.
     fn known(&self, node: u64, at: &Node) -> KnownPeer {
         KnownPeer {
             node,
@@ -83,7 +83,7 @@ async fn start(membership: Membership) -> Node {
     Node { network, address }
 }
 
-/// Lets in whoever knows the word.
+/// Admits any machine that knows the secret.
 struct Porter(u128);
 
 impl Admission for Porter {
@@ -93,7 +93,7 @@ impl Admission for Porter {
                 cluster: self.0,
                 node: 4,
                 data_groups: 8,
-                // The test looks at what arrived here.
+                // Echo the request so that the test can check it.
                 certificate_pem: hex(&asked.public_key),
                 peers: vec![(1, asked.address), (2, asked.zone)],
                 ..JoinReply::default()
@@ -118,7 +118,7 @@ async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     within(what, wait).await;
 }
 
-/// Sends as the core does: waits for room, and tries again after a failed attempt to connect.
+/// Sends as the core does: waits for capacity, and retries after a failed connection attempt.
 async fn send(from: &Node, to: u64, lane: Lane, message: Bytes) {
     let sending = async {
         loop {
@@ -136,7 +136,7 @@ async fn received(by: &Node) -> (u64, Bytes) {
     within("receiving", by.network.receive()).await
 }
 
-/// Sends until it arrives: a message is lost with the connection that took it.
+/// Resends until the message arrives, since messages are lost with their connection.
 async fn passes(from: &Node, (to, by): (u64, &Node), lane: Lane, text: &'static str) {
     let passing = async {
         loop {
@@ -155,7 +155,7 @@ fn link(of: &Node, to: u64) -> Link {
     links.into_iter().find(|link| link.node == to).unwrap()
 }
 
-/// The error that is told when `to` cannot be reached.
+/// The error reported when `to` is unreachable.
 async fn refused(from: &Node, to: u64) -> String {
     let mut error = None;
     until("an error", || {
@@ -164,7 +164,7 @@ async fn refused(from: &Node, to: u64) -> String {
         error.is_some()
     })
     .await;
-    // Each lane ends its own connection.
+    // Each traffic class closes its own connection.
     until("no connection", || !link(from, to).connected).await;
     error.unwrap()
 }
@@ -209,9 +209,9 @@ async fn messages_of_any_length_arrive_whole_both_ways() {
     );
 }
 
-/// A peer that does not read must cost neither its elections nor our memory.
+/// A peer that stops reading must neither miss elections nor exhaust our memory.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_stops_reading_bounds_what_waits_for_it_and_still_gets_votes() {
+async fn stalled_peer_has_a_bounded_queue_and_still_gets_votes() {
     let (one, two) = Cluster::new().pair().await;
     let frame = bytes(1 << 20);
     send(&one, 2, Lane::Bulk, frame.clone()).await;
@@ -228,7 +228,7 @@ async fn a_peer_that_stops_reading_bounds_what_waits_for_it_and_still_gets_votes
     send(&one, 2, Lane::Urgent, Bytes::from_static(b"vote")).await;
     clock::sleep(Duration::from_millis(300)).await;
     assert_eq!(received(&two).await.1, "vote");
-    let room = within("room", one.network.room(2, Lane::Bulk));
+    let room = within("queue capacity", one.network.room(2, Lane::Bulk));
     let reading = async {
         for _ in 0..sent {
             assert!(received(&two).await.1 == frame);
@@ -238,7 +238,7 @@ async fn a_peer_that_stops_reading_bounds_what_waits_for_it_and_still_gets_votes
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_dial_each_other_at_once_keep_one_connection_and_lose_nothing() {
+async fn simultaneous_dials_keep_one_connection_and_lose_nothing() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair().await;
     two.network.know(vec![cluster.known(1, &one)]);
@@ -269,7 +269,7 @@ async fn nodes_that_dial_each_other_at_once_keep_one_connection_and_lose_nothing
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_error_names_the_node_and_the_cause() {
+async fn error_names_the_node_and_the_cause() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair().await;
     let nobody = KnownPeer {
@@ -279,7 +279,7 @@ async fn an_error_names_the_node_and_the_cause() {
     };
     one.network.know(vec![cluster.known(2, &two), nobody]);
     let error = refused(&one, 3).await;
-    let expected = format!("node 3 at {} answers as node 2", two.address);
+    let expected = format!("node 3 at {} identifies as node 2", two.address);
     assert!(error.starts_with(&expected), "{error}");
 
     let foreign = Authority::generate(99);
@@ -314,9 +314,9 @@ async fn an_error_names_the_node_and_the_cause() {
     .await;
 }
 
-/// Somebody who made a CA for the same cluster's id is nobody here.
+/// A different CA is not trusted, even if it has the same cluster ID.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_certified_by_another_authority_is_refused_by_both_sides() {
+async fn node_certified_by_another_ca_is_rejected_by_both_sides() {
     let (cluster, other) = (Cluster::new(), Cluster::new());
     let (one, false_two) = (cluster.start(1).await, other.start(2).await);
     for (from, to, at) in [(&one, 2, &false_two), (&false_two, 1, &one)] {
@@ -324,13 +324,13 @@ async fn a_node_certified_by_another_authority_is_refused_by_both_sides() {
         known.key = Bytes::new();
         from.network.know(vec![known]);
         let error = refused(from, to).await;
-        assert!(error.contains("not of this cluster's CA"), "{error}");
+        assert!(error.contains("not issued by this cluster's CA"), "{error}");
     }
 }
 
-/// A node that was switched off for a year must find its way back without an operator.
+/// A node that was powered off for a year must be able to rejoin without an operator.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_expired_certificate_is_good_enough_for_a_known_key_only() {
+async fn expired_certificate_is_accepted_only_for_a_known_key() {
     let cluster = Cluster::new();
     let year = 365 * 86_400;
     let (one, two) = (
@@ -346,7 +346,7 @@ async fn an_expired_certificate_is_good_enough_for_a_known_key_only() {
     one.network.know(vec![known.clone()]);
     send(&one, 2, Lane::Log, Bytes::from_static(b"welcome")).await;
     assert_eq!(received(&two).await.1, "welcome");
-    // Another key under this number is refused, and a connection that it has is closed.
+    // A different key for this node ID is rejected, and its connection is closed.
     known.key = Bytes::from_static(&[7; 32]);
     one.network.know(vec![known]);
     until("a refusal", || {
@@ -358,7 +358,7 @@ async fn an_expired_certificate_is_good_enough_for_a_known_key_only() {
                 .is_some_and(|error| error.contains("another key"))
     })
     .await;
-    // A renewed certificate is shown from the next connection on.
+    // A renewed certificate is presented starting with the next connection.
     let renewed = cluster.membership(2, now()).certificate_pem;
     two.network.renew(&renewed).unwrap();
     let foreign = cluster.membership(3, now()).certificate_pem;
@@ -369,7 +369,7 @@ async fn an_expired_certificate_is_good_enough_for_a_known_key_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_node_is_refused_and_told_why() {
+async fn removed_node_is_rejected_with_the_reason() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair().await;
     two.network.know(vec![cluster.known(1, &one)]);
@@ -380,12 +380,12 @@ async fn a_removed_node_is_refused_and_told_why() {
     let two = cluster.start(2).await;
     two.network.know(vec![cluster.known(1, &one)]);
     let error = refused(&two, 1).await;
-    let expected = "refuses this node: node 2 was removed from the cluster";
+    let expected = "rejects this node: node 2 was removed from the cluster";
     assert!(error.ends_with(expected), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_restarts_on_another_port_is_answered_and_found_again() {
+async fn peer_that_restarts_on_another_port_is_reachable_again() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair().await;
     send(&one, 2, Lane::Log, Bytes::from_static(b"before")).await;
@@ -396,7 +396,7 @@ async fn a_peer_that_restarts_on_another_port_is_answered_and_found_again() {
     two.network.know(vec![cluster.known(1, &one)]);
     passes(&two, (1, &one), Lane::Urgent, "I moved").await;
     passes(&one, (2, &two), Lane::Urgent, "heard").await;
-    // The peer is gone again. This time somebody tells the new address.
+    // The peer restarts again. This time, its new address is supplied.
     two.network.stop().await;
     until("a closed connection", || !link(&one, 2).connected).await;
     let two = cluster.start(2).await;
@@ -404,9 +404,10 @@ async fn a_peer_that_restarts_on_another_port_is_answered_and_found_again() {
     passes(&one, (2, &two), Lane::Bulk, "found").await;
 }
 
-/// A firewall rule keeps two of three nodes apart. What they tell each other goes through the third one, until it loses one of them.
+/// A firewall rule separates two of three nodes. The third relays their messages until it loses one
+/// of them.
 #[tokio::test]
-async fn two_nodes_without_a_connection_reach_each_other_through_a_third_one() {
+async fn disconnected_nodes_communicate_through_a_relay() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair().await;
     let three = cluster.start(3).await;
@@ -432,17 +433,18 @@ async fn two_nodes_without_a_connection_reach_each_other_through_a_third_one() {
             assert_eq!(received(&one).await, (3, message));
         }
     }
-    // Copies come from the node that has a connection.
+    // Bulk data is not relayed: copies come from a directly connected node.
     let bulk = one.network.send(3, Lane::Bulk, bytes(1));
     assert_eq!(bulk, Err(NotSent::NotConnected));
     three.network.stop().await;
-    until("nobody passes anything on to a node that is gone", || {
+    until("relaying to the stopped node ends", || {
         one.network.send(3, Lane::Log, bytes(1)) == Err(NotSent::NotConnected)
     })
     .await;
 }
 
-/// Passes bytes on until the cable is cut: then nothing moves, and nobody is told, not even that an end was closed.
+/// Forwards bytes until the cable is cut. After that nothing is forwarded, not even the closing of
+/// one end.
 async fn cable(to: String, is_cut: Arc<AtomicBool>) -> String {
     async fn pump(
         mut from: impl AsyncReadExt + Unpin,
@@ -476,7 +478,7 @@ async fn cable(to: String, is_cut: Arc<AtomicBool>) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_cable_is_noticed_within_seconds_on_both_sides() {
+async fn cut_cable_is_detected_within_seconds_on_both_sides() {
     let cluster = Cluster::new();
     let (one, two) = (cluster.start(1).await, cluster.start(2).await);
     let is_cut = Arc::new(AtomicBool::new(false));
@@ -489,7 +491,7 @@ async fn a_cut_cable_is_noticed_within_seconds_on_both_sides() {
         link(&one, 2).connected && link(&two, 1).connected
     })
     .await;
-    // Nobody has anything to say for a while, and nobody is given up for that.
+    // Idle connections are not closed.
     clock::sleep(Duration::from_millis(1_500)).await;
     assert!(link(&one, 2).connected && link(&two, 1).connected);
     let start = clock::now();
@@ -501,7 +503,7 @@ async fn a_cut_cable_is_noticed_within_seconds_on_both_sides() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_machine_joins_with_the_right_token_only() {
+async fn joining_requires_the_right_token() {
     let cluster = Cluster::new();
     let one = cluster.start(1).await;
     let fingerprint = cluster.authority.fingerprint();
@@ -527,10 +529,10 @@ async fn a_machine_joins_with_the_right_token_only() {
     assert!(words.contains("the token has expired"), "{words}");
     let other = ask_to_join(&one.address, &[9; 32], &key, request("open"));
     let words = other.await.unwrap_err().to_string();
-    assert!(words.contains("another cluster than the token"), "{words}");
+    assert!(words.contains("different cluster than the token"), "{words}");
 }
 
-/// The next bytes of a fixed sequence that looks random.
+/// The next bytes of a deterministic pseudorandom sequence.
 fn noise(seed: &mut u64, len: usize) -> Vec<u8> {
     let mut next = || {
         *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -540,7 +542,7 @@ fn noise(seed: &mut u64, len: usize) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rubbish_on_the_port_disturbs_nobody() {
+async fn garbage_on_the_port_does_not_affect_peers() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair().await;
     let mut seed = 7;
@@ -562,7 +564,7 @@ async fn rubbish_on_the_port_disturbs_nobody() {
     assert_eq!(received(&two).await.1, "through");
 }
 
-/// A stream of frames that somebody else wrote.
+/// Sends `body` as a raw stream of frames.
 async fn frames_of(from: &Node, to: &Node, body: Vec<u8>) -> Result<Option<Frame>, tonic::Status> {
     let tls = from.network.shared.tls.read().connector.clone();
     let mut connected = dial::connect_tls(&to.address, &tls).await.unwrap();
@@ -572,19 +574,19 @@ async fn frames_of(from: &Node, to: &Node, body: Vec<u8>) -> Result<Option<Frame
         let mut frames = frames.await?;
         frames.message().await
     });
-    let answer = within("an answer to rubbish", answer).await;
+    let answer = within("a response to garbage", answer).await;
     connected.socket.cancel();
     answer
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_sends_rubbish_as_frames_ends_only_its_own_connection() {
+async fn garbage_frames_close_only_the_senders_connection() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair().await;
     let three = cluster.start(3).await;
     send(&one, 2, Lane::Log, Bytes::from_static(b"before")).await;
     received(&two).await;
-    // A frame that claims to be longer than any may be.
+    // A frame whose declared length exceeds the maximum.
     let mut bodies = vec![vec![0, 0xff, 0xff, 0xff, 0xff, 1]];
     let hello = [0, 0, 0, 0, 13, 0x12, 11, 8, 2, 0x11, 1, 2, 3, 4, 5, 6, 7, 8];
     let mut seed = 3;
@@ -605,11 +607,11 @@ async fn a_node_that_sends_rubbish_as_frames_ends_only_its_own_connection() {
         assert!(has_hello || answer.is_err());
     }
     send(&one, 2, Lane::Log, Bytes::from_static(b"after")).await;
-    // What looked like messages of node 3 was taken for such.
+    // Garbage that parsed as messages from node 3 was delivered as such.
     while received(&two).await != (1, Bytes::from_static(b"after")) {}
 }
 
-/// Node 2 as a process without a port, which no other node was told of: a gateway.
+/// Starts node 2 as a gateway: a process without a port that is unknown to the other nodes.
 fn visitor(cluster: &Cluster, knows: Vec<KnownPeer>) -> Node {
     let visitor = Node {
         network: Network::without_port(cluster.membership(2, now())).unwrap(),
@@ -619,9 +621,9 @@ fn visitor(cluster: &Cluster, knows: Vec<KnownPeer>) -> Node {
     visitor
 }
 
-/// Gateways come and go, each time as another one. What a node remembers of them must not grow.
+/// Gateways come and go, each time with a new ID. A node's state about them must not grow.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_without_a_port_is_answered_and_forgotten_when_it_has_gone() {
+async fn portless_peer_gets_responses_and_is_forgotten_after_it_leaves() {
     let cluster = Cluster::new();
     let one = cluster.start(1).await;
     let visitor = visitor(&cluster, vec![cluster.known(1, &one)]);
@@ -634,9 +636,9 @@ async fn a_peer_without_a_port_is_answered_and_forgotten_when_it_has_gone() {
     .await;
 }
 
-/// Otherwise a gateway could vote in the name of a node, and read what nodes tell each other.
+/// Otherwise a gateway could vote on behalf of a node, and read traffic between nodes.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_no_directory_lists_passes_nothing_on() {
+async fn peer_not_listed_in_the_directory_cannot_relay() {
     let cluster = Cluster::new();
     let (one, three) = (cluster.start(1).await, cluster.start(3).await);
     let both = vec![cluster.known(1, &one), cluster.known(3, &three)];

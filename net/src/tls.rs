@@ -1,8 +1,9 @@
-//! TLS 1.3 between nodes. Both sides show a certificate.
+//! Mutual TLS 1.3 between nodes.
 //!
-//! A handshake proves that the other side has the private key of the certificate that it shows. Whose key that is, is not asked here:
-//! both sides ask `trust` right after the handshake, and before any byte is read or written. So one function decides for both, and a
-//! refused peer is told why, which an alert of TLS could not do.
+//! The handshake only proves that the peer holds the private key of its certificate. The key's
+//! owner is not checked here: both sides call `trust` right after the handshake, before any byte is
+//! read or written. That way one function decides for both sides, and a rejected peer is given the
+//! reason, which a TLS alert cannot carry.
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::identity::NodeKey;
 
-/// What this node shows when it dials, and when it is dialed.
+/// This node's TLS configuration for outbound and inbound connections.
 #[derive(Clone)]
 pub(crate) struct Tls {
     pub connector: TlsConnector,
@@ -41,7 +42,7 @@ impl Tls {
             .with_custom_certificate_verifier(verifier.clone())
             .with_client_auth_cert(chain.clone(), key.private_der())?;
         client.alpn_protocols = vec![b"h2".to_vec()];
-        // Connections live for days. Each one proves its key anew.
+        // Connections last for days, so each one does a full handshake to prove its key.
         client.resumption = Resumption::disabled();
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
@@ -56,18 +57,18 @@ impl Tls {
     }
 }
 
-/// The name that TLS asks for. Certificates are not compared with it.
+/// The server name that TLS requires. Certificates are not checked against it.
 pub(crate) fn server_name() -> io::Result<ServerName<'static>> {
     ServerName::try_from("minikv").map_err(io::Error::other)
 }
 
-/// The certificates that a peer has shown, its own first.
+/// The certificate chain that a peer presented, leaf first.
 pub(crate) fn shown(by: Option<&[CertificateDer<'_>]>) -> Vec<CertificateDer<'static>> {
     let shown = by.unwrap_or_default().iter();
     shown.map(|one| one.clone().into_owned()).collect()
 }
 
-/// Accepts any certificate whose key the other side has.
+/// Accepts any certificate whose private key the peer holds.
 #[derive(Debug)]
 struct AnyKey(Arc<CryptoProvider>);
 

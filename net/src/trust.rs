@@ -1,12 +1,13 @@
-//! Who is behind a certificate that a peer shows.
+//! Identifies a peer from its certificate.
 //!
-//! The TLS handshake proves that the peer has the certificate's key, and nothing else (`tls`). Both sides then ask this file, before
-//! they read or write a byte.
+//! The TLS handshake only proves that the peer holds the certificate's key (`tls`). Both sides then
+//! call this module before they read or write a byte.
 //!
 //! Always true:
-//! * a node whose key is known is accepted by that key, even if its certificate has expired, and with no other key;
-//! * a node that was removed is refused, whatever it shows;
-//! * any other node needs a valid certificate of the cluster's CA: it joined so recently that this node has not heard of it.
+//! * a node whose key is known is accepted with that key only, even if its certificate has expired;
+//! * a removed node is rejected, whatever it presents;
+//! * any other node needs a valid certificate from the cluster's CA: it joined so recently that
+//!   this node does not know it yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,18 +19,18 @@ use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::identity::{name_of, node_in, sha256};
 
-/// Why a certificate does not make its owner a node of this cluster.
+/// Why a certificate is not accepted as that of a node in this cluster.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Stranger {
-    #[error("its certificate names no node")]
+    #[error("its certificate does not name a node")]
     NoNode,
     #[error("it is node {node} of another cluster, {cluster:032x}")]
     OtherCluster { node: u64, cluster: u128 },
     #[error("node {node} was removed from the cluster")]
     Removed { node: u64 },
-    #[error("it claims to be node {node} and has another key than that node")]
+    #[error("it claims to be node {node} but presents another key")]
     OtherKey { node: u64 },
-    #[error("the certificate of node {node} is not of this cluster's CA")]
+    #[error("the certificate of node {node} was not issued by this cluster's CA")]
     OtherAuthority { node: u64 },
     #[error(
         "the certificate of node {node} is not valid at this time; compare the clocks of both machines"
@@ -45,7 +46,7 @@ pub(crate) struct Trust {
 
 #[derive(Default)]
 struct Roster {
-    /// SHA-256 of their public keys; empty if not known.
+    /// SHA-256 of each node's public key, or empty if unknown.
     keys: BTreeMap<u64, Bytes>,
     removed: BTreeSet<u64>,
 }
@@ -59,7 +60,8 @@ impl Trust {
         }
     }
 
-    /// The nodes of the cluster with their keys, as far as they are known. Returns those that are no nodes any more.
+    /// Sets the known nodes of the cluster and their keys. Returns the nodes that are no longer
+    /// members.
     pub(crate) fn know(&self, keys: BTreeMap<u64, Bytes>) -> Vec<u64> {
         let mut roster = self.roster.write();
         let gone = roster.keys.keys().filter(|node| !keys.contains_key(node));
@@ -70,13 +72,14 @@ impl Trust {
         gone
     }
 
-    /// Whether it is a node by the directory, and not by its certificate alone.
+    /// Whether the directory lists the node, as opposed to it only having a certificate.
     pub(crate) fn is_listed(&self, node: u64) -> bool {
         let roster = self.roster.read();
         roster.keys.get(&node).is_some_and(|key| !key.is_empty())
     }
 
-    /// Whether this is the key of the node, as far as the directory says. It may have changed while a connection began.
+    /// Whether the directory still allows this key for the node. It may have changed while the
+    /// connection was being established.
     pub(crate) fn is_still(&self, node: u64, key: &Bytes) -> bool {
         let roster = self.roster.read();
         let known = roster.keys.get(&node);
@@ -88,7 +91,7 @@ impl Trust {
         self.roster.read().removed.contains(&node)
     }
 
-    /// Which node this is. `now`: in Unix seconds.
+    /// Returns the node ID for a certificate. `now` is in Unix seconds.
     pub(crate) fn identify(&self, shown: &CertificateDer<'_>, now: u64) -> Result<u64, Stranger> {
         let parsed = EndEntityCert::try_from(shown).map_err(|_| Stranger::NoNode)?;
         let named = parsed.valid_dns_names().find_map(node_in);
@@ -121,7 +124,7 @@ fn key_name(certificate: &EndEntityCert<'_>) -> [u8; 32] {
     sha256(certificate.subject_public_key_info().as_ref())
 }
 
-/// SHA-256 of the public key of a certificate. Empty: it cannot be read.
+/// SHA-256 of a certificate's public key, or empty if it cannot be parsed.
 pub(crate) fn key_of(shown: Option<&CertificateDer<'_>>) -> Bytes {
     let parsed = shown.and_then(|shown| EndEntityCert::try_from(shown).ok());
     parsed.map_or_else(Bytes::new, |parsed| {
@@ -135,7 +138,7 @@ pub(crate) fn public_key(shown: &CertificateDer<'_>) -> Option<Vec<u8>> {
     Some(parsed.subject_public_key_info().as_ref().to_vec())
 }
 
-/// Whether this CA signed the certificate of a node, which is valid now.
+/// Checks that a node certificate is signed by this CA and currently valid.
 fn verify(
     certificate: &EndEntityCert<'_>,
     authority: &CertificateDer<'_>,
@@ -156,7 +159,8 @@ fn verify(
         .map(drop)
 }
 
-/// For a machine that is no node yet and has only the CA's fingerprint: is this a node of that cluster? `chain`: as the node shows it.
+/// Checks that a node belongs to the cluster whose CA has this fingerprint, which is all that a
+/// joining machine knows. `chain` is as the node presented it.
 pub(crate) fn is_of_authority(
     chain: &[CertificateDer<'_>],
     fingerprint: &[u8; 32],
@@ -177,14 +181,14 @@ pub(crate) fn is_of_authority(
     })
 }
 
-/// Why a machine does not ask the node at an address to let it join.
+/// Why a joining machine does not trust the node at an address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum OtherCluster {
     Authority,
     Clock,
 }
 
-/// Whether a certificate belongs to this node of this cluster, whenever it is valid.
+/// Whether a certificate names this node of this cluster, regardless of its validity period.
 pub(crate) fn names(shown: &CertificateDer<'_>, node: u64, cluster: u128) -> bool {
     let Ok(parsed) = EndEntityCert::try_from(shown) else {
         return false;

@@ -1,4 +1,5 @@
-//! The code in `src/generated` is what `minikv/net.proto` says. protox compiles it, so that nobody needs protoc.
+//! Checks that the code in `src/generated` matches `minikv/net.proto`. It is compiled with protox,
+//! so protoc is not needed.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -8,10 +9,10 @@
 use std::path::Path;
 
 const COMMAND: &str =
-    "To generate it again: UPDATE_PROTO=1 cargo test -p minikv-net --test generated";
+    "To regenerate it: UPDATE_PROTO=1 cargo test -p minikv-net --test generated";
 
 #[test]
-fn generated_code_is_that_of_the_proto_file() {
+fn generated_code_matches_the_proto_file() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let made = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let descriptors = protox::compile(["minikv/net.proto"], [root]).unwrap();

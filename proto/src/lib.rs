@@ -1,7 +1,8 @@
-//! Rows, entries and messages, generated from the .proto files beside this crate. Depends on no other crate of minikv.
+//! Rows, entries and messages, generated from this crate's .proto files. Depends on no other minikv
+//! crate.
 //!
-//! The generated code is part of the source, because a compiler of .proto files takes longer to build than it takes to run.
-//! A test compares the two, and says how to generate the code again.
+//! The generated code is checked in, because a .proto compiler takes longer to build than to run. A
+//! test checks that it is up to date and explains how to regenerate it.
 
 /// Rows of replicated state.
 #[allow(clippy::all)]
@@ -9,7 +10,7 @@ pub mod row {
     include!("generated/minikv.row.rs");
 }
 
-/// Entries that a group commits, and their answers.
+/// Entries that a group commits, and their results.
 #[allow(clippy::all)]
 pub mod entry {
     include!("generated/minikv.entry.rs");
@@ -21,7 +22,7 @@ pub mod peer {
     include!("generated/minikv.peer.rs");
 }
 
-/// Questions for a backup, and its pages.
+/// Backup requests and pages.
 #[allow(clippy::all, reason = "generated")]
 pub mod backup {
     include!("generated/minikv.backup.rs");
@@ -32,6 +33,7 @@ pub mod backup {
 pub mod kv {
     include!("generated/minikv.kv.v1.rs");
 
-    /// The .proto file with its comments, as a `FileDescriptorSet`: what the server tells clients that ask for its API.
+    /// The .proto file with its comments, as a `FileDescriptorSet`. The server returns it to
+    /// clients that request its API description.
     pub const DESCRIPTORS: &[u8] = include_bytes!("generated/minikv.kv.v1.bin");
 }

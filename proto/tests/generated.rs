@@ -1,4 +1,5 @@
-//! The code in `src/generated` is what the .proto files say. protox compiles them, so that nobody needs protoc.
+//! Checks that the code in `src/generated` matches the .proto files. They are compiled with protox,
+//! so protoc is not needed.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -18,10 +19,10 @@ const FILES: [&str; 5] = [
 ];
 const KV: &str = "minikv/kv.proto";
 
-const COMMAND: &str = "To generate it again: UPDATE_PROTO=1 cargo test -p minikv-proto";
+const COMMAND: &str = "To regenerate it: UPDATE_PROTO=1 cargo test -p minikv-proto";
 
 #[test]
-fn generated_code_is_that_of_the_proto_files() {
+fn generated_code_matches_the_proto_files() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let made = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let kept = root.join("src/generated");

@@ -1,9 +1,9 @@
-//! A client of one simulated node that keeps the history for the oracle.
+//! A client of one simulated node that records its history for the oracle.
 //!
-//! Always true: an operation is recorded before it is sent, and its outcome after the answer. An operation that a crashed node never
-//! answered stays open.
+//! Always true: an operation is recorded before it is sent, and its outcome after the response. An
+//! operation stays open if the node crashed before responding.
 //!
-//! Elsewhere: reading a whole store back (`observe`), judging it (`oracle`).
+//! Elsewhere: reading back a whole store (`observe`), checking it (`oracle`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub type Ledger = Arc<Mutex<Oracle>>;
 pub struct Client {
     kv: Kv,
     ledger: Ledger,
-    /// Ids of uploads by the labels that tests give them.
+    /// Upload IDs, keyed by the labels that tests give them.
     uploads: Arc<Mutex<BTreeMap<String, UploadId>>>,
     wrong: Arc<Mutex<Vec<Broken>>>,
 }
@@ -52,7 +52,7 @@ impl Client {
         &self.ledger
     }
 
-    /// Answers that fitted no state.
+    /// Responses that matched no possible state.
     pub fn wrong_answers(&self) -> Vec<Broken> {
         self.wrong.lock().clone()
     }
@@ -71,7 +71,7 @@ impl Client {
             settings: Bytes::new(),
         };
         match self.kv.create_bucket(create).await {
-            // An earlier attempt without an answer may have made it.
+            // An earlier attempt that got no response may have created it.
             Ok(_) | Err(CreateBucketError::Exists(_)) => {
                 self.ledger.lock().bucket_made(name);
                 Ok(())
@@ -92,7 +92,7 @@ impl Client {
         answer
     }
 
-    /// Writes keys in one transaction. Large ones are staged before.
+    /// Writes keys in one transaction. Large values are staged first.
     pub async fn transact(&self, bucket: &str, puts: &[(&str, Piece)]) -> Result<(), KvError> {
         let ops: Vec<(Name, Op)> = puts
             .iter()
@@ -114,18 +114,19 @@ impl Client {
         self.ledger.lock().begin_transaction(&ops);
         let answer = self.kv.transact(Vec::new(), writes).await.map(drop);
         if let Err(broken) = self.ledger.lock().end_transaction(outcome(&answer)) {
-            let told = format!("{broken}; it said {answer:?}");
+            let told = format!("{broken}; the response was {answer:?}");
             self.wrong.lock().push(Broken::Contradiction(told));
         }
         answer
     }
 
-    /// Executes and records one operation. Returns the store's own error, for tests that look at it.
+    /// Executes and records one operation. Returns the store's own error, for tests that inspect
+    /// it.
     pub async fn run(&self, name: &Name, op: Op) -> Result<(), KvError> {
         self.ledger.lock().begin(name, op.clone());
         let answer = self.send(name, &op).await;
         if let Err(broken) = self.ledger.lock().end(name, outcome(&answer)) {
-            let told = format!("{broken}; it said {answer:?}");
+            let told = format!("{broken}; the response was {answer:?}");
             self.wrong.lock().push(Broken::Contradiction(told));
         }
         answer
@@ -173,13 +174,14 @@ impl Client {
         }
     }
 
-    /// A bucket that exists.
+    /// Looks up a bucket that must exist.
     pub async fn bucket(&self, name: &str) -> Result<Bucket, KvError> {
         let found = self.kv.bucket(name).await?;
         found.ok_or(KvError::Refused(minikv_core::kv::Refusal::NoSuchBucket))
     }
 
-    /// Known from the upload's creation. After a restart it is found in the list of open uploads.
+    /// The ID is recorded when the upload is created. After a restart, it is looked up in the list
+    /// of open uploads.
     async fn upload_id(
         &self,
         bucket: &Bucket,
@@ -222,7 +224,7 @@ impl Client {
             .map(drop)
     }
 
-    /// The bytes as a transaction carries them: with it, or under a stage that it claims.
+    /// Prepares the data for a transaction: inline, or under a stage that the transaction claims.
     async fn content_of(
         &self,
         bucket: &Bucket,
@@ -243,7 +245,7 @@ impl Client {
         mut stage: minikv_core::kv::StageWriter,
         mut bytes: Bytes,
     ) -> Result<NewContent, KvError> {
-        // In pieces as a socket would give them.
+        // Write in pieces, as they would arrive from a socket.
         while !bytes.is_empty() {
             stage.write(bytes.split_to(bytes.len().min(60_000))).await?;
         }

@@ -12,14 +12,14 @@ use super::world::*;
 
 const DAY: &str = "2099-01-01T00:00:00.000Z";
 
-/// A form that is not sent yet.
+/// A form that has not been sent yet.
 struct Form {
     fields: Vec<(String, String)>,
     file: Vec<u8>,
 }
 
 impl Form {
-    /// Signs these conditions as root. They include the fields of the signature.
+    /// Signs these conditions as root. Conditions for the signature fields are added.
     fn signed(conditions: &str, fields: &[(&str, &str)]) -> Form {
         Form::signed_until(DAY, conditions, fields)
     }
@@ -56,7 +56,7 @@ impl Form {
         }
     }
 
-    /// As boto3 signs a form by default: with Signature Version 2.
+    /// Signs a form with Signature Version 2, as boto3 does by default.
     fn signed_by_v2(conditions: &str, fields: &[(&str, &str)]) -> Form {
         let policy = format!(
             "{{\"expiration\":\"{DAY}\",\"conditions\":[{conditions}{{\"bucket\":\"bucket\"}}]}}"
@@ -126,7 +126,7 @@ const KEY: &str = "[\"starts-with\",\"$key\",\"up/\"],";
 
 /// Visitors of a page with a signed policy can upload what the policy allows.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_form_with_a_policy_becomes_an_object() {
+async fn form_with_a_policy_creates_an_object() {
     let world = World::with_bucket().await;
     let conditions = format!(
         "{KEY}[\"starts-with\",\"$Content-Type\",\"image/\"],{{\"x-amz-meta-a\":\"b\"}},[\"content-length-range\",1,9000000],"
@@ -165,9 +165,9 @@ async fn a_form_with_a_policy_becomes_an_object() {
     world.stop().await;
 }
 
-/// The form chooses the answer.
+/// Form fields select the response.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_form_says_how_it_wants_to_be_answered() {
+async fn form_selects_success_status_or_redirect() {
     let world = World::with_bucket().await;
     let status = |status: &'static str| {
         Form::signed(
@@ -214,9 +214,9 @@ async fn a_form_says_how_it_wants_to_be_answered() {
     world.stop().await;
 }
 
-/// An upload that the policy does not allow is refused and stores nothing.
+/// An upload that violates the policy is rejected and stores nothing.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_form_that_its_policy_does_not_allow_is_refused() {
+async fn form_that_violates_its_policy_is_rejected() {
     let world = World::with_bucket().await;
     let range = format!("{KEY}[\"content-length-range\",5,10],");
     let form = |conditions: &str| Form::signed(conditions, &[("key", "up/k")]);
@@ -330,7 +330,7 @@ async fn a_form_that_its_policy_does_not_allow_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_form_signed_with_version_2_becomes_an_object() {
+async fn form_signed_with_version_2_creates_an_object() {
     let world = World::with_bucket().await;
     let form = || Form::signed_by_v2(KEY, &[("key", "up/k")]);
     let wrong = form().set("signature", "c2lnbmF0dXJl").post(&world).await;
@@ -358,9 +358,9 @@ async fn a_form_signed_with_version_2_becomes_an_object() {
     without.stop().await;
 }
 
-/// Templates write fields without a value. They say nothing, and the policy need not name them.
+/// Templates emit fields without a value. They are ignored, and the policy need not list them.
 #[tokio::test(flavor = "multi_thread")]
-async fn empty_fields_of_a_form_are_none() {
+async fn empty_form_fields_are_ignored() {
     let world = World::with_bucket().await;
     let mut form = Form::signed(KEY, &[("key", "up/k")]);
     for name in [
@@ -385,9 +385,9 @@ async fn empty_fields_of_a_form_are_none() {
     world.stop().await;
 }
 
-/// A body that is not a form, and one that is cut off.
+/// Covers a body that is not a form, and a truncated one.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_form_that_breaks_off_leaves_nothing() {
+async fn truncated_form_stores_nothing() {
     let world = World::with_bucket().await;
     let post = |kind: &str, body: &[u8]| {
         world
@@ -421,7 +421,7 @@ async fn a_form_that_breaks_off_leaves_nothing() {
 
 /// The policy can set a retention.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_form_can_have_its_object_locked() {
+async fn form_can_set_object_lock() {
     let world = World::with_bucket().await;
     let md5 = crate::world::md5_base64(b"picture");
     let date = "2099-01-01T00:00:00.000Z";
@@ -453,9 +453,9 @@ async fn a_form_can_have_its_object_locked() {
     world.stop().await;
 }
 
-/// Tags in a form become those of the object. Invalid tags are refused, and nothing is stored.
+/// Tags in a form are set on the object. Invalid tags are rejected, and nothing is stored.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_form_may_tag_its_object() {
+async fn form_can_tag_its_object() {
     let world = World::with_bucket().await;
     let conditions = format!("{KEY}[\"starts-with\",\"$tagging\",\"\"],");
     let form = |tagging: &str| Form::signed(&conditions, &[("key", "up/a"), ("tagging", tagging)]);

@@ -1,7 +1,7 @@
-//! The key ring: rotation, missing keys, changes of its file.
+//! The key ring: rotation, missing keys, and changes to its file.
 #![allow(
     clippy::disallowed_methods,
-    reason = "a real file is changed, and a real clock is waited for"
+    reason = "the test changes a real file and waits on the real clock"
 )]
 
 use std::time::Duration;
@@ -18,9 +18,10 @@ fn rotated(ring: &KeyRing, name: &str) -> KeyRing {
     ring
 }
 
-/// After a rotation old objects stay readable, new ones use the new key, and a copy onto itself moves an old one to it.
+/// After a rotation, old objects stay readable and new ones use the new key. Copying an old object
+/// onto itself moves it to the new key.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rotated_key_still_opens_what_it_guards() {
+async fn objects_stay_readable_after_key_rotation() {
     let world = World::with_bucket().await;
     let body = noise(200_000);
     let old = world.ops.ring();
@@ -45,7 +46,8 @@ async fn a_rotated_key_still_opens_what_it_guards() {
         .with("x-amz-copy-source", "/bucket/s3");
     assert_eq!(writing(copy, Kind::S3).send().await.status, 200);
 
-    // A ring without the first keys reads the objects that were moved, and names the missing key for others.
+    // A ring without the original keys reads the moved objects, and reports the missing key for the
+    // others.
     let now = world.ops.ring();
     let text = now.text();
     let first = old.current().unwrap().newest().text();
@@ -77,7 +79,7 @@ async fn a_rotated_key_still_opens_what_it_guards() {
 
 /// A running server picks up a change by `minikv key rotate`.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_key_ring_is_taken_over_without_a_restart() {
+async fn changed_key_ring_is_reloaded_without_a_restart() {
     let world = World::with_bucket().await;
     let dir = tempfile::tempdir().unwrap();
     let file = keyring::path(dir.path(), None);

@@ -1,4 +1,4 @@
-//! Lifecycle rules: set, read, refused if invalid, shown in headers, executed.
+//! Lifecycle rules: configuration, validation, response headers and execution.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn document(rules: &str) -> String {
     )
 }
 
-/// A rule with an id, on a filter.
+/// Builds a rule from an ID, a filter and an action.
 fn rule(id: &str, filter: &str, action: &str) -> String {
     format!("<Rule><ID>{id}</ID><Filter>{filter}</Filter><Status>Enabled</Status>{action}</Rule>")
 }
@@ -43,7 +43,7 @@ async fn until<F: Future<Output = bool>>(what: &str, is_so: impl Fn() -> F) {
         }
         clock::sleep(Duration::from_millis(100)).await;
     }
-    panic!("never: {what}");
+    panic!("timed out waiting until: {what}");
 }
 
 async fn keys(world: &World) -> Vec<String> {
@@ -67,7 +67,7 @@ async fn versions(world: &World, key: &str) -> Vec<&'static str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rules_come_back_as_they_were_set() {
+async fn lifecycle_rules_round_trip() {
     let world = World::with_bucket().await;
     let none = world.get("/bucket?lifecycle").send().await;
     none.refused(404, "NoSuchLifecycleConfiguration");
@@ -130,9 +130,9 @@ async fn rules_come_back_as_they_were_set() {
     assert_eq!(world.get("/bucket?tagging").send().await.all("Key"), ["a"]);
 }
 
-/// Each of these is refused with S3's code, and the old rules stay.
+/// Each of these is rejected with S3's error code, and the old rules are kept.
 #[tokio::test(flavor = "multi_thread")]
-async fn rules_that_make_no_sense_are_refused() {
+async fn invalid_lifecycle_rules_are_rejected() {
     let world = World::with_bucket().await;
     set(&world, &rule("kept", "", &days(300))).await;
     let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
@@ -255,7 +255,7 @@ async fn rules_that_make_no_sense_are_refused() {
 
 /// Other users cannot read or change the rules of a bucket.
 #[tokio::test(flavor = "multi_thread")]
-async fn rules_of_somebody_elses_bucket_are_closed() {
+async fn other_users_cannot_access_lifecycle_rules() {
     let world = World::with_bucket().await;
     let tenant = world.tenant("one").await;
     world.keys.put(
@@ -277,7 +277,7 @@ async fn rules_of_somebody_elses_bucket_are_closed() {
 
 /// Headers use real days, even if the test executes rules with shorter ones.
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_tell_when_it_goes_and_by_which_rule() {
+async fn responses_report_expiry_date_and_rule() {
     let world = World::with_days_of(DAY).await;
     let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>2000</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
     let rules = rule("all of it", "", &format!("{}{abort}", days(9000)))
@@ -355,7 +355,7 @@ async fn answers_tell_when_it_goes_and_by_which_rule() {
         .await;
     told(&done, 4000, "large");
 
-    // Only objects with this prefix are due.
+    // Only the current version reports an expiration.
     world.versioning("Enabled").await;
     let old = world.head("/bucket/k?versionId=null").send().await;
     told(&old, 9000, "all%20of%20it");
@@ -371,9 +371,10 @@ async fn answers_tell_when_it_goes_and_by_which_rule() {
     );
 }
 
-/// Rules select objects by prefix, tag and size. Others stay, and so do those of a disabled rule.
+/// Rules select objects by prefix, tag and size. Other objects are kept, as are those matched by a
+/// disabled rule.
 #[tokio::test(flavor = "multi_thread")]
-async fn objects_go_by_prefix_tag_and_size() {
+async fn objects_expire_by_prefix_tag_and_size() {
     let world = World::with_days_of(DAY).await;
     for key in ["old/1", "old/2", "kept/1", "off/1"] {
         world.store(&format!("/bucket/{key}"), "v").await;
@@ -415,7 +416,7 @@ async fn objects_go_by_prefix_tag_and_size() {
         "sealed-edge",
         "tiny/b",
     ];
-    until("what is old is gone", || async {
+    until("matching objects have expired", || async {
         keys(&world).await == kept
     })
     .await;
@@ -427,14 +428,14 @@ async fn objects_go_by_prefix_tag_and_size() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_date_that_has_passed_counts_at_once_and_rules_that_went_no_more() {
+async fn past_date_expires_objects_until_the_rule_is_deleted() {
     let world = World::with_days_of(DAY).await;
     world.store("/bucket/k", "v").await;
     let passed = "<Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration>";
     set(&world, &rule("passed", "", passed)).await;
     until("it is gone", || async { keys(&world).await.is_empty() }).await;
     world.store("/bucket/new", "v").await;
-    until("what comes later goes too", || async {
+    until("the object written later has expired too", || async {
         keys(&world).await.is_empty()
     })
     .await;
@@ -446,7 +447,7 @@ async fn a_date_that_has_passed_counts_at_once_and_rules_that_went_no_more() {
 
 /// With versioning an expired object gets a delete marker; its versions are deleted later, and the marker last.
 #[tokio::test(flavor = "multi_thread")]
-async fn versions_markers_and_what_they_hide_go_one_after_the_other() {
+async fn versions_and_delete_markers_expire_in_sequence() {
     let world = World::with_days_of(DAY).await;
     world.versioning("Enabled").await;
     for key in ["hidden", "kept", "many", "whole/1"] {
@@ -482,7 +483,7 @@ async fn versions_markers_and_what_they_hide_go_one_after_the_other() {
         versions(&world, "hidden").await == ["DeleteMarker", "Version"]
     })
     .await;
-    until("two are kept, and the newest", || async {
+    until("the current and two noncurrent versions remain", || async {
         versions(&world, "many").await.len() == 3
     })
     .await;
@@ -490,7 +491,7 @@ async fn versions_markers_and_what_they_hide_go_one_after_the_other() {
         versions(&world, "marked").await.is_empty()
     })
     .await;
-    until("nothing is left of it", || async {
+    until("all versions and markers are deleted", || async {
         versions(&world, "whole/").await.is_empty()
     })
     .await;
@@ -513,7 +514,7 @@ async fn versions_markers_and_what_they_hide_go_one_after_the_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upload_that_nobody_completes_is_aborted() {
+async fn incomplete_upload_is_aborted() {
     let world = World::with_days_of(DAY).await;
     let create = |key: &str| world.post(&format!("/bucket/{key}?uploads")).send();
     let old = create("old/k").await.one("UploadId");

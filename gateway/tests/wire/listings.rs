@@ -1,4 +1,4 @@
-//! Lists.
+//! Listings.
 
 use crate::world::World;
 
@@ -11,7 +11,7 @@ async fn filled(keys: &[&str]) -> World {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_come_in_order_with_prefixes_rolled_up() {
+async fn keys_are_sorted_and_prefixes_rolled_up() {
     let world = filled(&["b", "a/b", "a/b/c", "a", "a/", "ab", "z/1", "z/2"]).await;
     let all = world.get("/bucket?list-type=2").send().await;
     assert_eq!(
@@ -52,9 +52,9 @@ async fn keys_come_in_order_with_prefixes_rolled_up() {
     world.stop().await;
 }
 
-/// No empty page follows the last prefix, though its keys lie in several groups of the store.
+/// No empty page follows the last prefix, even though its keys are stored in several groups.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_list_ends_with_its_last_line() {
+async fn listing_has_no_trailing_empty_page() {
     let mut keys = vec!["a/1".to_owned()];
     keys.extend((0..24).map(|n| format!("b/{n}")));
     let world = filled(&keys.iter().map(String::as_str).collect::<Vec<_>>()).await;
@@ -81,7 +81,7 @@ async fn a_list_ends_with_its_last_line() {
     world.stop().await;
 }
 
-/// Whatever the page size, every key comes exactly once.
+/// Every key is returned exactly once, at any page size.
 #[tokio::test(flavor = "multi_thread")]
 async fn paging_misses_nothing_and_repeats_nothing() {
     let keys: Vec<String> = (0..40)
@@ -129,7 +129,7 @@ async fn paging_misses_nothing_and_repeats_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_is_good_only_for_its_own_listing() {
+async fn token_is_valid_only_for_its_own_listing() {
     let world = filled(&["a", "b", "c"]).await;
     let token = world
         .get("/bucket?list-type=2&max-keys=1")
@@ -160,9 +160,9 @@ async fn a_token_is_good_only_for_its_own_listing() {
     world.stop().await;
 }
 
-/// rclone and the AWS command line ask for encoded names.
+/// rclone and the AWS CLI request encoded names.
 #[tokio::test(flavor = "multi_thread")]
-async fn names_are_encoded_when_asked_for() {
+async fn names_are_url_encoded_on_request() {
     let world = filled(&["a%20b%2Bc%26d", "d%C3%A4/e"]).await;
     let plain = world.get("/bucket?list-type=2").send().await;
     assert_eq!(plain.all("Key"), ["a b+c&d", "dä/e"]);
@@ -210,9 +210,9 @@ async fn page_sizes_are_bounded_and_checked() {
     world.stop().await;
 }
 
-/// Every list refuses an invalid argument by name.
+/// Every listing rejects an invalid argument with an error that names it.
 #[tokio::test(flavor = "multi_thread")]
-async fn arguments_that_make_no_sense_are_refused_by_name() {
+async fn invalid_argument_is_named_in_the_error() {
     let world = filled(&["a"]).await;
     let upload = world.post("/bucket/up?uploads").send().await;
     let parts = format!("/bucket/up?uploadId={}", upload.one("UploadId"));
@@ -253,7 +253,7 @@ async fn arguments_that_make_no_sense_are_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn version_one_names_the_next_marker_where_prefixes_are_rolled_up() {
+async fn list_v1_returns_next_marker_with_a_delimiter() {
     let world = filled(&["a/1", "b/1", "c"]).await;
     let first = world.get("/bucket?delimiter=/&max-keys=1").send().await;
     assert_eq!(
@@ -291,7 +291,7 @@ async fn version_one_names_the_next_marker_where_prefixes_are_rolled_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_versioning_every_object_is_its_own_version_null() {
+async fn unversioned_objects_are_listed_as_null_versions() {
     let world = filled(&["a", "b", "d/1"]).await;
     world.store("/bucket/a", "again").await;
     let versions = world.get("/bucket?versions&delimiter=/").send().await;

@@ -1,4 +1,4 @@
-//! Object lock: configuration of buckets, retentions, legal holds, bypassing governance.
+//! Object lock: bucket configuration, retention, legal holds and governance bypass.
 
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ fn protected(reply: &Reply) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_has_object_lock_and_versions_for_ever() {
+async fn object_lock_keeps_versioning_enabled_permanently() {
     let world = World::with_bucket().await;
     lock_bucket(&world).await;
     let versioning = world.get("/locked?versioning").send().await;
@@ -93,7 +93,7 @@ async fn a_bucket_has_object_lock_and_versions_for_ever() {
         .refused(409, "InvalidBucketState");
     let again = suspend.replace("Suspended", "Enabled");
     let again = world.put("/locked?versioning").body(again).send().await;
-    assert_eq!(again.status, 200, "what is so may be said again");
+    assert_eq!(again.status, 200, "enabling versioning again is allowed");
 
     let set = |xml: String| world.put("/locked?object-lock").body(xml).send();
     for (inner, told) in [
@@ -152,7 +152,7 @@ async fn a_bucket_has_object_lock_and_versions_for_ever() {
 
 /// Object lock can be turned on later if versioning is enabled. Existing versions can be locked then.
 #[tokio::test(flavor = "multi_thread")]
-async fn object_lock_is_turned_on_where_versions_are_kept() {
+async fn enabling_object_lock_requires_versioning() {
     let world = World::with_bucket().await;
     let enable = || world.put("/bucket?object-lock").body(config("")).send();
     world.store("/bucket/key", "null").await;
@@ -189,7 +189,7 @@ async fn object_lock_is_turned_on_where_versions_are_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_protected_version_is_told_and_stays() {
+async fn locked_version_reports_its_lock_and_cannot_be_deleted() {
     let world = World::with_bucket().await;
     lock_bucket(&world).await;
     let date = ahead(3_600);
@@ -251,7 +251,7 @@ async fn a_protected_version_is_told_and_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn governance_is_for_those_who_say_that_they_bypass_it() {
+async fn governance_mode_requires_an_explicit_bypass() {
     let world = World::with_bucket().await;
     lock_bucket(&world).await;
     let (later, latest) = (ahead(3_600), ahead(7_200));
@@ -306,7 +306,7 @@ async fn governance_is_for_those_who_say_that_they_bypass_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_legal_hold_goes_when_it_is_turned_off() {
+async fn legal_hold_protects_until_it_is_turned_off() {
     let world = World::with_bucket().await;
     lock_bucket(&world).await;
     let version = put(&world, "k", &[]).await;
@@ -331,7 +331,7 @@ async fn a_legal_hold_goes_when_it_is_turned_off() {
     world.stop().await;
 }
 
-/// A retention ends at its date by itself.
+/// A retention expires automatically at its date.
 #[tokio::test(flavor = "multi_thread")]
 async fn compliance_ends_at_its_date_and_not_before() {
     let world = World::with_bucket().await;
@@ -354,9 +354,9 @@ async fn compliance_ends_at_its_date_and_not_before() {
     world.stop().await;
 }
 
-/// Every way to write an object gives it the bucket's default, or what its request says.
+/// Every kind of write applies the retention in the request, or else the bucket's default.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_write_is_kept_as_it_or_its_bucket_says() {
+async fn every_write_gets_requested_or_default_retention() {
     let world = World::with_bucket().await;
     lock_bucket(&world).await;
     let set = world
@@ -393,7 +393,7 @@ async fn every_write_is_kept_as_it_or_its_bucket_says() {
     assert_eq!(stored.status, 200, "{}", stored.text());
     is("large", "GOVERNANCE").await;
 
-    // A copy does not take the lock of its source.
+    // A copy does not inherit the lock of its source.
     for (key, headers, mode) in [
         ("copy", &[][..], "GOVERNANCE"),
         ("copied", &said, "COMPLIANCE"),
@@ -440,7 +440,7 @@ async fn every_write_is_kept_as_it_or_its_bucket_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn locks_that_make_no_sense_are_refused_and_leave_nothing() {
+async fn invalid_locks_are_rejected_and_store_nothing() {
     let world = World::with_bucket().await;
     lock_bucket(&world).await;
     let (date, past) = (ahead(3_600), ahead(-60));
@@ -599,9 +599,9 @@ async fn without_object_lock_nothing_can_be_locked() {
     world.stop().await;
 }
 
-/// Some clients say it of every delete.
+/// Some clients send the bypass header with every delete.
 #[tokio::test(flavor = "multi_thread")]
-async fn bypassing_is_no_error_where_nothing_is_locked() {
+async fn bypass_header_is_accepted_without_object_lock() {
     let world = World::with_bucket().await;
     let delete = "<Delete><Object><Key>key</Key></Object></Delete>";
     for (call, status) in [

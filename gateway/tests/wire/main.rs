@@ -1,6 +1,7 @@
-//! The S3 port from outside: requests as clients sign and frame them, against a real node in a temporary directory.
+//! Black-box tests of the S3 port. Requests are signed and framed as clients do it, and sent to a
+//! real node in a temporary directory.
 //!
-//! One file per kind of call; `world` starts the node, `client` signs and sends.
+//! There is one file per kind of call. `world` starts the node, and `client` signs and sends.
 #![allow(clippy::unwrap_used)]
 
 mod accounts;

@@ -1,4 +1,5 @@
-//! What only MinIO's own tools ask for: what is not there is refused by name, with what to use here.
+//! Requests that only MinIO's own tools send. An unsupported feature returns an error that names it
+//! and the minikv alternative.
 
 use minikv::auth::caller::Caller;
 use minikv::auth::principal::Principal;
@@ -8,9 +9,9 @@ use minikv::tenancy::bucket::BucketRef;
 
 use crate::world::{ACCESS_KEY, Payload, World};
 
-/// `mc admin` and `mc support` read JSON, and never hear of a missing bucket.
+/// `mc admin` and `mc support` expect JSON, and must never get a missing-bucket error.
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_of_the_admin_api_are_told_what_to_use() {
+async fn admin_api_errors_name_the_alternative() {
     let world = World::with_bucket().await;
     for (call, status, code, instead) in [
         (
@@ -27,7 +28,7 @@ async fn calls_of_the_admin_api_are_told_what_to_use() {
         ),
         ("/minio/admin", 501, "NotImplemented", "minikv status"),
         ("/minio/kms/v1/status", 501, "NotImplemented", "minikv key"),
-        // Where nothing says that the client may use it.
+        // Denied unless the configuration allows this API.
         (
             "/minio/admin/v3/add-user?accessKey=a",
             403,
@@ -46,7 +47,7 @@ async fn calls_of_the_admin_api_are_told_what_to_use() {
             "{message}"
         );
     }
-    // In a bucket's own host the path is a key.
+    // With virtual-hosted addressing, the path is an object key.
     let key = world
         .put("/minio/admin/v3/info")
         .with("host", "bucket.s3.test");
@@ -54,9 +55,9 @@ async fn calls_of_the_admin_api_are_told_what_to_use() {
     world.stop().await;
 }
 
-/// `mc watch`. What it hears is tested with real connections.
+/// `mc watch`. The events it receives are tested with real connections.
 #[tokio::test(flavor = "multi_thread")]
-async fn live_notifications_are_of_one_bucket_and_for_who_may_list_it() {
+async fn live_notifications_require_a_bucket_and_list_permission() {
     let world = World::with_bucket().await;
     let events = "events=s3:ObjectCreated:*&events=s3:ObjectAccessed:*";
     let reply = world.get(&format!("/?{events}")).send().await;
@@ -71,9 +72,10 @@ async fn live_notifications_are_of_one_bucket_and_for_who_may_list_it() {
     world.stop().await;
 }
 
-/// A MinIO server that replicates into this one shows the reason in its own log, and nothing is half stored.
+/// A MinIO server that replicates to this one shows the reason in its own log, and nothing is
+/// partially stored.
 #[tokio::test(flavor = "multi_thread")]
-async fn replication_of_a_minio_server_is_refused_and_points_to_import() {
+async fn minio_replication_is_rejected_and_points_to_import() {
     let world = World::with_bucket().await;
     let put = || world.put("/bucket/key").body("x");
     let by_header = put().with("x-minio-source-replication-request", "true");
@@ -96,7 +98,7 @@ async fn replication_of_a_minio_server_is_refused_and_points_to_import() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn extensions_of_minios_clients_are_rejected_by_name() {
+async fn minio_extensions_are_rejected_with_an_error_that_names_them() {
     let world = World::with_bucket().await;
     world.store("/bucket/k", "x").await;
     let versioning = |element: &str| {

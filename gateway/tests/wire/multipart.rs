@@ -108,7 +108,7 @@ async fn parts_become_one_object() {
         .await;
     assert!(
         across.body == whole[MIN - 5..MIN + 5],
-        "a range over the edge of two parts"
+        "a range across a part boundary"
     );
     let second = world.get("/bucket/key?partNumber=3").send().await;
     assert_eq!(
@@ -131,7 +131,7 @@ async fn parts_become_one_object() {
     world.stop().await;
 }
 
-/// A client that did not get the answer repeats the call.
+/// A client that did not get the response retries the call.
 #[tokio::test(flavor = "multi_thread")]
 async fn complete_may_be_repeated() {
     let world = World::with_bucket().await;
@@ -153,7 +153,7 @@ async fn complete_may_be_repeated() {
         .body(list(&[(1, other)]))
         .send()
         .await;
-    assert_eq!(other.status, 404, "another list is another question");
+    assert_eq!(other.status, 404, "a different part list is a different request");
     let late = world
         .put(&format!("/bucket/key?partNumber=1&uploadId={upload}"))
         .body("x")
@@ -164,7 +164,7 @@ async fn complete_may_be_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_list_is_refused_and_the_upload_stays() {
+async fn invalid_part_list_is_rejected_and_the_upload_stays_open() {
     let world = World::with_bucket().await;
     let upload = open(&world, "key").await;
     let small = part(&world, "key", &upload, 1, noise(100)).await;
@@ -247,10 +247,10 @@ async fn part_numbers_are_1_to_10000() {
     world.stop().await;
 }
 
-/// Clients abort what they have completed, and repeat an abort whose answer they did not hear. An upload that is open is aborted only
-/// under its own key.
+/// Clients abort uploads that they have completed, and retry an abort whose response was lost. An
+/// open upload can only be aborted under its own key.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_has_ended_may_be_aborted_again() {
+async fn aborting_a_finished_upload_succeeds() {
     let world = World::with_bucket().await;
     let abort = |key: &str, upload: &str| {
         let uri = format!("/bucket/{key}?uploadId={upload}");
@@ -279,9 +279,9 @@ async fn what_has_ended_may_be_aborted_again() {
     world.stop().await;
 }
 
-/// The class is told while the upload is open, and then of its object.
+/// The storage class is reported for the open upload, and later for its object.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upload_has_the_labels_of_its_object() {
+async fn upload_passes_storage_class_and_redirect_to_its_object() {
     let world = World::with_bucket().await;
     let create = world
         .post("/bucket/key?uploads")
@@ -303,7 +303,7 @@ async fn an_upload_has_the_labels_of_its_object() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_aborted_upload_is_over() {
+async fn aborted_upload_no_longer_exists() {
     let world = World::with_bucket().await;
     let upload = open(&world, "key").await;
     let etag = part(&world, "key", &upload, 1, noise(300_000)).await;
@@ -444,7 +444,7 @@ async fn parts_may_be_copied() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn checksums_of_parts_become_that_of_the_whole() {
+async fn part_checksums_combine_into_the_object_checksum() {
     let world = World::with_bucket().await;
     let bodies = [noise(MIN), noise(7)];
     let whole = bodies.concat();
@@ -553,9 +553,9 @@ async fn checksums_of_parts_become_that_of_the_whole() {
     world.stop().await;
 }
 
-/// S3 has the checksums of newer algorithms verified or refused, not ignored.
+/// S3 requires that checksums of newer algorithms are verified or rejected, never ignored.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_checksum_of_the_whole_needs_an_upload_of_its_algorithm() {
+async fn object_checksum_must_match_the_upload_algorithm() {
     let world = World::with_bucket().await;
     let upload = open(&world, "key").await;
     let etag = part(&world, "key", &upload, 1, noise(100)).await;
@@ -578,7 +578,7 @@ async fn a_checksum_of_the_whole_needs_an_upload_of_its_algorithm() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn complete_may_depend_on_what_is_there() {
+async fn complete_supports_preconditions() {
     let world = World::with_bucket().await;
     let upload = open(&world, "key").await;
     let etag = part(&world, "key", &upload, 1, noise(100)).await;
@@ -603,9 +603,9 @@ async fn complete_may_depend_on_what_is_there() {
     world.stop().await;
 }
 
-/// A list of 10,000 parts is longer than the 1 MiB limit of other XML.
+/// A list of 10,000 parts exceeds the 1 MiB limit for other XML bodies.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_list_of_ten_thousand_parts_is_read() {
+async fn list_of_ten_thousand_parts_is_parsed() {
     let world = World::with_bucket().await;
     let upload = open(&world, "key").await;
     let etag = "\"0123456789abcdef0123456789abcdef\"".to_owned();
@@ -624,9 +624,9 @@ async fn a_list_of_ten_thousand_parts_is_read() {
     world.stop().await;
 }
 
-/// Applications keep the URL that they are answered.
+/// Applications store the URL from the response.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_answer_has_the_url_of_the_object() {
+async fn complete_returns_the_object_url() {
     let world = World::with_bucket().await;
     for (host, path, url) in [
         (

@@ -4,7 +4,7 @@ use crate::world::{Payload, World, md5_hex, noise};
 use minikv::object::checksum::Algorithm;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_size_comes_back_as_it_went_in() {
+async fn objects_of_every_size_round_trip() {
     let world = World::with_bucket().await;
     for size in [
         0,
@@ -74,7 +74,7 @@ async fn every_way_of_sending_a_body_stores_the_same_object() {
 
 /// `curl -T -` sends a body without a declared length.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_of_undeclared_length_is_taken() {
+async fn body_without_declared_length_is_accepted() {
     let world = World::with_bucket().await;
     for size in [0, 10, 65_536, 65_537, 2 << 20] {
         let body = noise(size);
@@ -149,7 +149,7 @@ async fn headers_and_metadata_are_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn user_metadata_ends_at_2_kb() {
+async fn user_metadata_is_limited_to_2_kb() {
     let world = World::with_bucket().await;
     let put = |len: usize| {
         world
@@ -167,7 +167,7 @@ async fn user_metadata_ends_at_2_kb() {
 
 /// Keys that look like paths are ordinary keys.
 #[tokio::test(flavor = "multi_thread")]
-async fn any_utf8_key_up_to_1024_bytes_is_a_key() {
+async fn any_utf8_key_up_to_1024_bytes_is_valid() {
     let world = World::with_bucket().await;
     let long = "k".repeat(1024);
     let keys = [
@@ -225,7 +225,7 @@ async fn any_utf8_key_up_to_1024_bytes_is_a_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ranges_are_answered_as_s3_answers_them() {
+async fn range_requests_behave_as_in_s3() {
     let world = World::with_bucket().await;
     for size in [1_000_usize, 200_000, 5 << 20] {
         let body = noise(size);
@@ -274,9 +274,9 @@ async fn ranges_are_answered_as_s3_answers_them() {
     world.stop().await;
 }
 
-/// The rest of another version would make a broken file.
+/// Resuming with the rest of a different version would corrupt the file.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_download_is_resumed_only_in_the_same_version() {
+async fn download_resumes_only_within_the_same_version() {
     let world = World::with_bucket().await;
     let etag = world.store("/bucket/key", "0123456789").await;
     let etag = etag.header("etag").to_owned();
@@ -310,9 +310,9 @@ async fn a_download_is_resumed_only_in_the_same_version() {
     world.stop().await;
 }
 
-/// A cache goes on with what the 304 says.
+/// A cache updates its entry from the headers of the 304.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_304_has_the_headers_that_caches_use() {
+async fn not_modified_response_has_cache_headers() {
     let world = World::with_bucket().await;
     let put = world
         .put("/bucket/key")
@@ -336,9 +336,9 @@ async fn a_304_has_the_headers_that_caches_use() {
     world.stop().await;
 }
 
-/// Sync tools set a class and compare it later. Every object is stored alike.
+/// Sync tools set a storage class and compare it later. All objects are stored the same way.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_storage_class_is_a_label() {
+async fn storage_class_is_only_a_label() {
     const CLASS: &str = "x-amz-storage-class";
     const REDIRECT: &str = "x-amz-website-redirect-location";
     let world = World::with_bucket().await;
@@ -372,7 +372,7 @@ async fn a_storage_class_is_a_label() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_may_ask_whether_it_has_changed() {
+async fn reads_support_preconditions() {
     let world = World::with_bucket().await;
     let etag = world
         .store("/bucket/key", "hello")
@@ -419,7 +419,7 @@ async fn a_read_may_ask_whether_it_has_changed() {
 
 /// Terraform's lock file relies on a PUT that does not overwrite.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_may_depend_on_what_is_there() {
+async fn writes_support_preconditions() {
     let world = World::with_bucket().await;
     for size in [5, 200_000] {
         let key = format!("/bucket/{size}");
@@ -442,7 +442,7 @@ async fn a_write_may_depend_on_what_is_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_signs_may_say_how_the_answer_is_taken() {
+async fn signed_request_can_override_response_headers() {
     let world = World::with_bucket().await;
     world
         .put("/bucket/key")
@@ -464,7 +464,7 @@ async fn whoever_signs_may_say_how_the_answer_is_taken() {
             assert_eq!(got.header("expires"), "Wed, 21 Oct 2015 07:28:00 GMT");
         }
     }
-    // A value cannot add header lines to an answer.
+    // A value cannot inject header lines into the response.
     let injected = world
         .get("/bucket/key?response-content-type=a%0d%0aset-cookie:x")
         .send()
@@ -474,7 +474,7 @@ async fn whoever_signs_may_say_how_the_answer_is_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_deleted_is_gone_and_deleting_it_again_is_fine() {
+async fn delete_removes_the_object_and_is_idempotent() {
     let world = World::with_bucket().await;
     for size in [5, 200_000] {
         world.store("/bucket/key", noise(size)).await;
@@ -497,7 +497,7 @@ async fn what_is_deleted_is_gone_and_deleting_it_again_is_fine() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delete_may_depend_on_what_is_there() {
+async fn deletes_support_preconditions() {
     let world = World::with_bucket().await;
     let etag = world
         .store("/bucket/key", "hello")
@@ -536,7 +536,7 @@ async fn a_delete_may_depend_on_what_is_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_keys_go_in_one_call() {
+async fn delete_objects_removes_many_keys_in_one_call() {
     let world = World::with_bucket().await;
     for key in ["a", "b", "c%20d", "e"] {
         world.store(&format!("/bucket/{key}"), "x").await;
@@ -586,7 +586,7 @@ async fn many_keys_go_in_one_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delete_of_many_has_1_to_1000_keys() {
+async fn delete_objects_accepts_1_to_1000_keys() {
     let world = World::with_bucket().await;
     let key = "k".repeat(1020);
     let body = |count: usize| {
@@ -623,9 +623,9 @@ async fn a_delete_of_many_has_1_to_1000_keys() {
     world.stop().await;
 }
 
-/// A key that is overwritten all the time always exists: a read or copy gets one of its contents.
+/// A key that is constantly overwritten always exists: a read or copy gets one of its values.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_object_that_is_overwritten_while_it_is_read_is_never_missing() {
+async fn object_overwritten_during_reads_is_never_missing() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "0").await;
     let overwriter = async {

@@ -1,4 +1,4 @@
-//! Every operation of S3 answers as docs/s3.md says.
+//! Every S3 operation responds as documented in docs/s3.md.
 
 use http::Method;
 
@@ -10,13 +10,13 @@ use crate::world::*;
 enum Answer {
     /// It succeeds with this status.
     Done(u16),
-    /// 404 with this code: the bucket or object does not have it.
+    /// 404 with this code: the bucket or object has no such configuration.
     Nothing(&'static str),
     /// 403 with this code.
     Forbidden(&'static str),
     /// 400 NotImplemented; the message names the operation.
     Refused,
-    /// It has tests of its own. Here it must only not answer 500.
+    /// Tested elsewhere. Here it only must not return 500.
     Other,
 }
 use Answer::{Done, Forbidden, Nothing, Other, Refused};
@@ -43,7 +43,8 @@ const EVENTS: &str =
     "<NotificationConfiguration><EventBridgeConfiguration/></NotificationConfiguration>";
 const X: &str = "<X/>";
 
-/// Name, request (`{upload}`: an open upload of `up`), body, answer. The order matters.
+/// Name, request (`{upload}` is an open upload of `up`), body and expected response. The order
+/// matters.
 #[rustfmt::skip]
 const OPERATIONS: [(&str, &str, &str, Answer); 112] = [
     ("CreateBucket", "PUT /made", "", Done(200)),
@@ -165,13 +166,14 @@ const OPERATIONS: [(&str, &str, &str, Answer); 112] = [
     ("PutBucketLifecycle", "PUT /bucket?lifecycle", RULES, Done(200)),
     ("GetBucketNotification", "GET /bucket?notification", "", Done(200)),
     ("PutBucketNotification", "PUT /bucket?notification", EVENTS, Refused),
-    // The one with a policy is in `forms`.
+    // POST with a policy is tested in `forms`.
     ("PostObject", "POST /bucket", "", Other),
 ];
 
-/// Nothing is open by oversight: a stranger, and somebody without a key, are refused whatever they call.
+/// No operation is left open by accident: a user of another tenant and an anonymous user are denied
+/// on every call.
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_get_nowhere_with_any_operation() {
+async fn every_operation_denies_other_tenants_and_anonymous_users() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     let upload = world
@@ -205,7 +207,7 @@ async fn strangers_get_nowhere_with_any_operation() {
         };
         let nobody = call().payload(Payload::Anonymous).send().await;
         let stranger = call().by(("STRANGER", "a-strangers-secret")).send().await;
-        // These are about buckets of their own.
+        // These calls concern the caller's own buckets.
         let is_own = ["ListBuckets", "CreateBucket", "DeleteBucket"].contains(&name);
         for (who, reply) in [("nobody", nobody), ("a stranger", stranger)] {
             if who == "a stranger" && is_own {
@@ -213,7 +215,7 @@ async fn strangers_get_nowhere_with_any_operation() {
             }
             let said = format!("{name} by {who}: {} {}", reply.status, reply.text());
             match name {
-                // Decided for each key, in an answer that always succeeds.
+                // Authorized per key. The response itself always succeeds.
                 "DeleteObjects" => assert_eq!(reply.one("Code"), "AccessDenied", "{said}"),
                 _ => assert_eq!(reply.status, 403, "{said}"),
             }
@@ -225,7 +227,7 @@ async fn strangers_get_nowhere_with_any_operation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_operation_of_s3_answers_what_is_documented() {
+async fn every_s3_operation_responds_as_documented() {
     let world = World::with_bucket().await;
     let documented = include_str!("../../../docs/s3.md");
     let mut uploads = Vec::new();
@@ -282,7 +284,7 @@ async fn every_operation_of_s3_answers_what_is_documented() {
         }
         assert!(
             documented.contains(name),
-            "docs/s3.md says nothing of {name}"
+            "docs/s3.md does not mention {name}"
         );
     }
     world.stop().await;

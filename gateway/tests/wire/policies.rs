@@ -1,4 +1,4 @@
-//! Bucket policies: who may use a bucket besides its owner, and everybody who has no key.
+//! Bucket policies: access for users other than the owner, including anonymous users.
 
 use minikv::auth::principal::Principal;
 
@@ -28,9 +28,10 @@ async fn set_policy(world: &World, policy: &str) {
     assert_eq!(reply.status, 204, "{}", reply.text());
 }
 
-/// A website, a package mirror: everybody reads what the policy names, and nothing else.
+/// As for a website or a package mirror: the public can read what the policy allows, and nothing
+/// else.
 #[tokio::test(flavor = "multi_thread")]
-async fn everybody_reads_what_a_policy_makes_public() {
+async fn anonymous_users_can_read_what_a_policy_makes_public() {
     let world = world_with_bob().await;
     let site = || {
         world
@@ -50,7 +51,7 @@ async fn everybody_reads_what_a_policy_makes_public() {
     for (method, uri) in [
         (http::Method::GET, "/bucket/private/k"),
         (http::Method::GET, "/bucket/private/none"),
-        // Whether it exists is told to who may list.
+        // Only a caller with list permission learns whether a key exists.
         (http::Method::GET, "/bucket/site/none"),
         (http::Method::GET, "/bucket"),
         (http::Method::GET, "/bucket?policy"),
@@ -83,9 +84,9 @@ async fn everybody_reads_what_a_policy_makes_public() {
     world.stop().await;
 }
 
-/// A block that was put before there were policies binds them, too.
+/// A public access block also applies to policies that are set after it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_block_of_public_access_wins_over_the_policy() {
+async fn public_access_block_overrides_the_policy() {
     let world = world_with_bob().await;
     set_policy(&world, SITE).await;
     let block = |which: &str| {
@@ -117,9 +118,9 @@ async fn a_block_of_public_access_wins_over_the_policy() {
     world.stop().await;
 }
 
-/// DeleteObjects is decided key by key, and a copy for its source and its target.
+/// DeleteObjects is authorized per key, and a copy for both its source and its destination.
 #[tokio::test(flavor = "multi_thread")]
-async fn each_key_is_decided_by_itself() {
+async fn each_key_is_authorized_separately() {
     let world = world_with_bob().await;
     let account = format!("{:012}", world.tenant("bobs").await.0);
     set_policy(
@@ -150,9 +151,9 @@ async fn each_key_is_decided_by_itself() {
     world.stop().await;
 }
 
-/// Applications send it with every upload, as Mastodon does.
+/// Some applications, such as Mastodon, send this ACL with every upload.
 #[tokio::test(flavor = "multi_thread")]
-async fn public_read_is_taken_where_it_is_true() {
+async fn public_read_acl_is_accepted_if_the_policy_grants_it() {
     let world = world_with_bob().await;
     set_policy(&world, SITE).await;
     let put = |uri| {
@@ -170,9 +171,9 @@ async fn public_read_is_taken_where_it_is_true() {
     world.stop().await;
 }
 
-/// Nothing of a policy that cannot be honoured is kept.
+/// No part of a policy that cannot be enforced is stored.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_policy_that_is_not_understood_is_refused_with_its_place() {
+async fn malformed_policy_is_rejected_and_the_old_one_is_kept() {
     let world = world_with_bob().await;
     set_policy(&world, SITE).await;
     for bad in [
@@ -200,9 +201,9 @@ async fn a_policy_that_is_not_understood_is_refused_with_its_place() {
     world.stop().await;
 }
 
-/// Who shuts everybody out can still open the door again.
+/// An owner who denies all access can still remove the policy.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deny_for_everybody_can_be_taken_back() {
+async fn deny_all_policy_can_be_deleted() {
     let world = world_with_bob().await;
     set_policy(
         &world,
@@ -220,9 +221,9 @@ async fn a_deny_for_everybody_can_be_taken_back() {
     world.stop().await;
 }
 
-/// The tags that count are those of the version that is then read or changed.
+/// The policy is evaluated against the tags of the version that is read or changed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_policy_on_tags_is_decided_for_the_version_that_is_read() {
+async fn tag_conditions_apply_to_the_version_being_read() {
     let world = world_with_bob().await;
     world.versioning("Enabled").await;
     let policy = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":"*",
@@ -256,7 +257,7 @@ async fn a_policy_on_tags_is_decided_for_the_version_that_is_read() {
     tag().await.refused(403, "AccessDenied");
     put("open=yes").await;
     assert_eq!(tag().await.status, 200);
-    // So is whether everybody may read it.
+    // The same applies to the check whether the object is public.
     let public = || {
         let acl = world.put("/bucket/k?acl").with("x-amz-acl", "public-read");
         acl.send()
@@ -267,9 +268,10 @@ async fn a_policy_on_tags_is_decided_for_the_version_that_is_read() {
     world.stop().await;
 }
 
-/// A tag may open an object. So to copy tags is to read them there, and to set them here.
+/// A tag can grant access to an object, so copying tags requires permission to read them on the
+/// source and to set them on the destination.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_takes_tags_only_for_who_may_tag() {
+async fn copying_tags_requires_tagging_permissions() {
     let world = world_with_bob().await;
     let tagged = world.put("/bucket/site/tagged").body("x");
     let tagged = tagged.with("x-amz-tagging", "public=yes").send().await;

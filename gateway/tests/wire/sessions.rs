@@ -1,4 +1,4 @@
-//! Temporary credentials: made by STS, and used on the S3 port.
+//! Temporary credentials: issued by STS and used on the S3 port.
 
 use minikv::auth::principal::Principal;
 use minikv::auth::session::{self, Session};
@@ -16,14 +16,14 @@ const TOKEN: &str = "x-amz-security-token";
 
 type Keys = (&'static str, &'static str);
 
-/// What STS gave.
+/// Credentials issued by STS.
 #[derive(Clone, Copy)]
 struct Temporary {
     keys: Keys,
     token: &'static str,
 }
 
-/// Tests end soon, and `Call` keeps its keys for as long.
+/// Leaks the text. Tests are short-lived, and `Call` needs `'static` keys.
 fn kept(text: &str) -> &'static str {
     Box::leak(text.to_owned().into_boxed_str())
 }
@@ -43,7 +43,7 @@ impl Temporary {
     }
 }
 
-/// All of the bucket's objects may be read.
+/// A policy that allows reading all objects in the bucket.
 fn reading() -> String {
     policy("s3:GetObject", "arn:aws:s3:::bucket/*")
 }
@@ -65,7 +65,7 @@ async fn assume(world: &World, by: Keys, token: Option<&str>, policy: &str) -> R
 const ROOT: Keys = (ACCESS_KEY, SECRET_KEY);
 const OF_FILE: Keys = ("OFFILE", "a-users-secret");
 
-/// A user of the directory in the tenant of `bucket`, with everything that root has there.
+/// Creates a directory user with this policy in the tenant that owns `bucket`.
 async fn add_member(world: &World, policy: &str) -> Keys {
     if let Some(cluster) = &world.cluster {
         world.use_key_ring_of_cluster().await;
@@ -99,9 +99,10 @@ async fn add_member(world: &World, policy: &str) -> Keys {
     )
 }
 
-/// Root, a user of the config file and one of the directory: each may do more than it passes on.
+/// Root, a config file user and a directory user each have more permissions than they pass to the
+/// session.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_does_what_its_policy_says_and_nothing_else() {
+async fn session_is_limited_to_its_policy() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     let tenant = world.tenant("files").await;
@@ -147,7 +148,7 @@ async fn a_session_does_what_its_policy_says_and_nothing_else() {
 
 /// A policy that allows everything gives a session nothing that its parent does not have.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_has_no_more_than_its_parent_and_passes_on_no_more_than_it_has() {
+async fn session_never_exceeds_the_permissions_of_its_parent() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     let member = add_member(&world, "readonly").await;
@@ -170,7 +171,7 @@ async fn a_session_has_no_more_than_its_parent_and_passes_on_no_more_than_it_has
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_ends_with_the_key_that_it_was_made_from() {
+async fn session_is_revoked_with_its_parent_key() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     let member = add_member(&world, "readonly").await;
@@ -212,7 +213,7 @@ async fn a_session_ends_with_the_key_that_it_was_made_from() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn temporary_credentials_need_their_own_token_and_its_time() {
+async fn temporary_credentials_need_their_own_unexpired_token() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     let session = Temporary::of(&assume(&world, ROOT, None, "").await);
@@ -260,9 +261,9 @@ async fn temporary_credentials_need_their_own_token_and_its_time() {
     world.stop().await;
 }
 
-/// As in AWS, who assumed a role is known by the role and the name of its session.
+/// As in AWS, a caller that assumed a role is identified by the role and the session name.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_learns_who_it_is() {
+async fn get_caller_identity_returns_the_assumed_role() {
     let world = World::start().await;
     let assumed = assume(&world, ROOT, None, "").await;
     let arn = "arn:aws:sts::000000000001:assumed-role/any/ci";

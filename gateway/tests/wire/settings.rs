@@ -1,9 +1,10 @@
-//! Settings that minikv does not have: Terraform, mc and backup tools accept only these exact codes.
+//! Settings that minikv does not support. Terraform, mc and backup tools accept only these exact
+//! error codes.
 
 use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_nobody_configured_is_answered_as_s3_does() {
+async fn unset_configuration_is_reported_as_in_s3() {
     let world = World::with_bucket().await;
     for (what, status, code) in [
         ("policy", 404, "NoSuchBucketPolicy"),
@@ -62,7 +63,7 @@ async fn what_nobody_configured_is_answered_as_s3_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_object_has_an_owner_and_no_lock() {
+async fn object_has_an_owner_and_no_lock() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     let acl = world.get("/bucket/key?acl").send().await;
@@ -91,9 +92,9 @@ async fn an_object_has_an_owner_and_no_lock() {
     world.stop().await;
 }
 
-/// Terraform removes a setting by putting what every bucket has.
+/// Terraform removes a setting by putting its default value.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_every_bucket_has_can_be_put() {
+async fn default_settings_can_be_put() {
     let world = World::with_bucket().await;
     for (name, xml) in [
         (
@@ -115,9 +116,9 @@ async fn what_every_bucket_has_can_be_put() {
     world.stop().await;
 }
 
-/// A setting is never accepted without effect.
+/// A setting is never accepted and then ignored.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_done_is_refused_by_name() {
+async fn unsupported_feature_is_named_in_the_error() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     let xml = "<X/>";
@@ -138,7 +139,7 @@ async fn what_is_not_done_is_refused_by_name() {
         ),
     ] {
         let reply = call.send().await;
-        // Some SDKs repeat every 5xx.
+        // Some SDKs retry every 5xx.
         reply.refused(400, "NotImplemented");
         assert!(
             reply.one("Message").contains(name),
@@ -151,7 +152,7 @@ async fn what_is_not_done_is_refused_by_name() {
     for call in [rename(), rename().with("x-amz-rename-source", "key")] {
         call.send().await.refused(501, "NotImplemented");
     }
-    // S3 has no such method on these, and no other operation is executed instead.
+    // S3 does not allow these methods on these sub-resources, and no other operation runs instead.
     for call in [
         world.delete("/bucket/key?acl"),
         world.delete("/bucket/key?legal-hold"),
@@ -175,7 +176,7 @@ async fn what_is_not_done_is_refused_by_name() {
         "none of them did anything"
     );
     world.expect_absent("/bucket/new").await;
-    // Only a header that minikv does not know is a 501: some SDKs repeat every 5xx.
+    // Only a header that minikv does not know returns 501, because some SDKs retry every 5xx.
     const ACL: &str = "AccessControlListNotSupported";
     for (name, value, status, code) in [
         (
@@ -233,9 +234,9 @@ fn acl(owner: &str, grantee: &str, permission: &str) -> String {
     )
 }
 
-/// Terraform and s3cmd set the default ACL, which succeeds. Any other one is refused.
+/// Terraform and s3cmd set the default ACL, which succeeds. Any other ACL is rejected.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_only_acl_is_the_owners() {
+async fn only_the_owner_acl_is_accepted() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     for uri in ["/bucket?acl", "/bucket/key?acl"] {
@@ -311,7 +312,7 @@ fn grant(acl: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_kind_of_public_access_is_blocked_by_itself() {
+async fn public_access_block_flags_are_independent() {
     let world = World::with_bucket().await;
     let names = [
         "BlockPublicAcls",

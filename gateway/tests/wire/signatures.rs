@@ -12,7 +12,7 @@ use crate::world::*;
 
 const HOST: &str = "127.0.0.1:9000";
 
-/// A request that is not signed yet.
+/// A request that has not been signed yet.
 struct Draft {
     method: Method,
     uri: String,
@@ -66,7 +66,7 @@ impl Draft {
         sent.deliver(world, &uri, headers).await
     }
 
-    /// A URL as boto3 makes it: with the headers in it.
+    /// Builds a presigned URL as boto3 does, with the headers in the query.
     fn url(&self, seconds: u64) -> String {
         let expires = (now() + seconds).to_string();
         let signature = self.signature(&expires);
@@ -94,7 +94,7 @@ impl Draft {
         send(world, request, vec![Bytes::from(self.body)]).await
     }
 
-    /// Uses its URL, with more headers than were signed.
+    /// Sends the request to its presigned URL, adding headers that were not signed.
     async fn visit(self, world: &World, more: &[(&'static str, &str)]) -> Reply {
         let uri = self.url(60);
         let mut headers = HeaderMap::new();
@@ -135,7 +135,7 @@ async fn urls_that_boto3_presigns_by_default_work() {
     world.stop().await;
 }
 
-/// Everything that an older client does with an object.
+/// Covers everything that an older client does with an object.
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_signed_in_the_header_work() {
     let world = World::start().await;
@@ -170,9 +170,9 @@ async fn requests_signed_in_the_header_work() {
     world.stop().await;
 }
 
-/// A link to upload does nothing but what its signer said.
+/// A presigned upload URL allows only what was signed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_link_to_upload_locks_and_copies_nothing() {
+async fn presigned_upload_url_cannot_lock_or_copy() {
     let world = World::with_bucket().await;
     world.store("/bucket/secret", "secret").await;
     let link = || draft(Method::PUT, "/bucket/key").body("x");
@@ -210,7 +210,7 @@ async fn a_link_to_upload_locks_and_copies_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn urls_of_version_2_end_within_a_week() {
+async fn version_2_urls_expire_within_a_week() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     let get = || draft(Method::GET, "/bucket/key");
@@ -225,7 +225,7 @@ async fn urls_of_version_2_end_within_a_week() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_versions_in_one_request_are_refused() {
+async fn both_versions_in_one_request_are_rejected() {
     let world = World::with_bucket().await;
     let v2 = draft(Method::GET, "/bucket").url(60);
     let (presigned, _) = world.get("/bucket").payload(Payload::Presigned(60)).build();
@@ -241,7 +241,7 @@ async fn both_versions_in_one_request_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn header_values_that_are_no_text_make_nothing_fail() {
+async fn binary_header_values_cause_no_server_error() {
     let world = World::with_bucket().await;
     for name in crate::bad_input::PARSED {
         for method in [Method::GET, Method::PUT, Method::DELETE] {
@@ -255,7 +255,7 @@ async fn header_values_that_are_no_text_make_nothing_fail() {
 
 /// `signature-v2 = false`.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operator_can_turn_version_2_off() {
+async fn version_2_can_be_disabled() {
     let options = S3Options {
         signature_v2: false,
         ..S3Options::default()

@@ -34,7 +34,7 @@ fn pairs(list: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_object_is_tagged_and_stays_the_object_it_is() {
+async fn tagging_does_not_otherwise_change_the_object() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     let before = world.head("/bucket/key").send().await;
@@ -74,7 +74,7 @@ async fn an_object_is_tagged_and_stays_the_object_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tags_come_with_an_object_too() {
+async fn tags_can_be_set_when_an_object_is_written() {
     let world = World::with_bucket().await;
     let write = |uri: &'static str| world.put(uri).with("x-amz-tagging", "a=1&b=x%20y&c");
     assert_eq!(write("/bucket/key").body("x").send().await.status, 200);
@@ -152,7 +152,7 @@ async fn tags_come_with_an_object_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_tags_are_refused_and_change_nothing() {
+async fn invalid_tags_are_rejected_and_change_nothing() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     let long = "k".repeat(129);
@@ -218,7 +218,7 @@ async fn bad_tags_are_refused_and_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_version_is_tagged_for_itself() {
+async fn each_version_has_its_own_tags() {
     let world = World::with_bucket().await;
     world.versioning("Enabled").await;
     let version = |reply: &Reply| reply.header("x-amz-version-id").to_owned();
@@ -264,9 +264,10 @@ async fn each_version_is_tagged_for_itself() {
     world.stop().await;
 }
 
-/// PutObjectTagging races with overwrites: a version has its own tags, or those that were set while it was the newest.
+/// PutObjectTagging races with overwrites. A version has either its own tags or those set while it
+/// was the latest.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_race_with_an_overwrite_tags_no_other_version() {
+async fn tagging_during_overwrites_tags_no_other_version() {
     let world = World::with_bucket().await;
     world.versioning("Enabled").await;
     world.store("/bucket/key", "0").await;
@@ -301,7 +302,7 @@ async fn a_race_with_an_overwrite_tags_no_other_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_is_tagged() {
+async fn bucket_tags_can_be_set_replaced_and_deleted() {
     let world = World::with_bucket().await;
     world
         .get("/bucket?tagging")

@@ -1,4 +1,4 @@
-//! Users: each can use its own buckets only.
+//! Users: each can access only their own buckets.
 
 use minikv::auth::principal::Principal;
 
@@ -25,7 +25,7 @@ const CAROL: (&str, &str) = ("CAROL", "a-users-secret");
 
 /// Other users cannot use a user's bucket, not even in the same tenant. Root can.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_users_bucket_is_closed_to_the_others() {
+async fn bucket_is_private_to_its_owner() {
     let world = World::with_bucket().await;
     add_users(&world).await;
     assert_eq!(world.put("/alices").by(ALICE).send().await.status, 200);
@@ -100,9 +100,9 @@ async fn a_users_bucket_is_closed_to_the_others() {
     world.stop().await;
 }
 
-/// Each user lists its own buckets, and is named as their owner.
+/// Each user lists their own buckets and is shown as the owner.
 #[tokio::test(flavor = "multi_thread")]
-async fn each_user_sees_its_own_and_is_named_as_owner() {
+async fn users_list_their_own_buckets_and_appear_as_owner() {
     let world = World::with_bucket().await;
     add_users(&world).await;
     for (bucket, who) in [("/of-alice", ALICE), ("/of-bob", BOB), ("/of-carol", CAROL)] {

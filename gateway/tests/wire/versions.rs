@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::world::{World, noise};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_write_makes_a_version_and_a_delete_a_marker() {
+async fn write_creates_a_version_and_delete_creates_a_marker() {
     let world = World::with_bucket().await;
     let null = world.store("/bucket/key", "before").await;
     assert_eq!(null.header("x-amz-version-id"), "");
@@ -121,7 +121,7 @@ async fn every_write_makes_a_version_and_a_delete_a_marker() {
     world.stop().await;
 }
 
-/// Whatever the page size, every version comes exactly once.
+/// Every version is returned exactly once, at any page size.
 #[tokio::test(flavor = "multi_thread")]
 async fn paging_through_versions_misses_nothing() {
     let world = World::with_bucket().await;
@@ -226,7 +226,7 @@ async fn suspended_versioning_replaces_only_the_null_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn versions_are_deleted_in_one_call_too() {
+async fn delete_objects_deletes_versions() {
     let world = World::with_bucket().await;
     world.versioning("Enabled").await;
     let first = world
@@ -248,10 +248,10 @@ async fn versions_are_deleted_in_one_call_too() {
     world.stop().await;
 }
 
-/// boto3's `bucket.object_versions.delete()` lists a page, deletes it, and asks for the next page by markers that no longer
-/// exist.
+/// boto3's `bucket.object_versions.delete()` lists a page, deletes it, and requests the next page
+/// with markers that no longer exist.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_is_emptied_page_by_page() {
+async fn bucket_can_be_emptied_page_by_page() {
     let world = World::with_bucket().await;
     for key in ["a", "b"] {
         world.store(&format!("/bucket/{key}"), "0").await;
@@ -288,7 +288,7 @@ async fn a_bucket_is_emptied_page_by_page() {
     world.stop().await;
 }
 
-/// Sorted by key, and within a key from the newest to the oldest, markers among the versions.
+/// Sorted by key, then from newest to oldest, with delete markers among the versions.
 #[tokio::test(flavor = "multi_thread")]
 async fn versions_are_listed_in_order_with_prefixes_rolled_up() {
     let world = World::with_bucket().await;
@@ -337,7 +337,7 @@ async fn versions_are_listed_in_order_with_prefixes_rolled_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn versioning_is_on_or_suspended_and_nothing_else() {
+async fn versioning_status_must_be_enabled_or_suspended() {
     let world = World::with_bucket().await;
     let status = || async { world.get("/bucket?versioning").send().await.one("Status") };
     assert_eq!(status().await, "");
@@ -374,14 +374,14 @@ async fn versioning_is_on_or_suspended_and_nothing_else() {
         .with("x-amz-mfa", "20899872 301749")
         .send()
         .await;
-    assert_eq!(deleted.status, 204, "no bucket asks for a code");
+    assert_eq!(deleted.status, 204, "no bucket requires an MFA code");
     world.stop().await;
 }
 
-/// A version that was written without a version id can be overwritten. One with an id stays, and every write that begins
-/// after versioning was turned on has one.
+/// A version written without a version ID can be overwritten. A version with an ID is kept, and
+/// every write that starts after versioning was enabled gets one.
 #[tokio::test(flavor = "multi_thread")]
-async fn turning_versioning_on_while_objects_are_written_loses_no_version() {
+async fn enabling_versioning_during_writes_loses_no_version() {
     let world = World::with_bucket().await;
     let stop = AtomicBool::new(false);
     let write = async |writer: usize| {
@@ -428,9 +428,9 @@ async fn turning_versioning_on_while_objects_are_written_loses_no_version() {
     world.stop().await;
 }
 
-/// A multipart upload and a copy make versions like any other write.
+/// Multipart uploads and copies create versions like any other write.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_way_of_writing_names_its_version() {
+async fn every_kind_of_write_returns_its_version_id() {
     let world = World::with_bucket().await;
     world.versioning("Enabled").await;
     world.store("/bucket/key", "one").await;
@@ -482,7 +482,7 @@ async fn every_way_of_writing_names_its_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_conditional_delete_looks_at_what_is_newest() {
+async fn conditional_delete_checks_the_latest_version() {
     let world = World::with_bucket().await;
     world.versioning("Enabled").await;
     let etag = world
@@ -504,7 +504,7 @@ async fn a_conditional_delete_looks_at_what_is_newest() {
         .send()
         .await
         .refused(404, "NoSuchKey");
-    // Behind a delete marker there is no object for conditions of a write.
+    // For write preconditions, a key with a delete marker has no object.
     let put = || world.put("/bucket/key").body("2");
     put()
         .with("if-match", "*")

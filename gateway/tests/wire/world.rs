@@ -1,4 +1,4 @@
-//! A node, and the S3 service on it.
+//! Test fixture: a node with the S3 service on top.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub struct World {
     pub ops: OpContext,
     node: Arc<Node>,
     dir: tempfile::TempDir,
-    /// If there is one, `node` is its gateway.
+    /// If set, `node` is a gateway of this cluster.
     pub cluster: Option<GatewayCluster>,
 }
 
@@ -40,7 +40,7 @@ impl World {
         World::start_with(true).await
     }
 
-    /// Whether SSE-C is allowed, as with TLS.
+    /// `customer_keys` allows SSE-C, as if TLS were in use.
     pub async fn start_with(customer_keys: bool) -> World {
         let options = S3Options {
             customer_keys,
@@ -54,7 +54,7 @@ impl World {
         World::begin(region, options, Duration::from_secs(86_400)).await
     }
 
-    /// With shorter days for lifecycle rules, and a bucket `bucket`.
+    /// Starts with shortened days for lifecycle rules, and creates the bucket `bucket`.
     pub async fn with_days_of(day: Duration) -> World {
         let options = S3Options {
             customer_keys: true,
@@ -107,7 +107,7 @@ impl World {
         }
     }
 
-    /// Replaces this test's key ring with the one that the nodes encrypt the secrets of access keys with.
+    /// Replaces this test's key ring with the one that the nodes use to encrypt secret keys.
     pub async fn use_key_ring_of_cluster(&self) {
         let ring = minikv::serve::cluster::ring::read(&self.node.kv()).await;
         self.ops.replace_ring(ring.unwrap());
@@ -117,14 +117,14 @@ impl World {
         self.dir.path()
     }
 
-    /// With a bucket `bucket`.
+    /// Starts and creates the bucket `bucket`.
     pub async fn with_bucket() -> World {
         let world = World::start().await;
         assert_eq!(world.put("/bucket").send().await.status, 200);
         world
     }
 
-    /// Turns versions of `bucket` on (`Enabled`) or off (`Suspended`).
+    /// Sets the versioning status of `bucket` to `Enabled` or `Suspended`.
     pub async fn versioning(&self, status: &str) {
         let xml = format!(
             "<VersioningConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Status>{status}</Status></VersioningConfiguration>"
@@ -137,7 +137,7 @@ impl World {
         self.node.kv().ensure_tenant(name).await.unwrap()
     }
 
-    /// Stored bytes that are charged.
+    /// Stored bytes that count as usage.
     pub async fn bytes(&self) -> u64 {
         let tenants = self.node.kv().usage_of_tenants().await.unwrap();
         tenants.iter().map(|tenant| tenant.usage.bytes).sum()

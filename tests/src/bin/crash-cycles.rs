@@ -1,4 +1,5 @@
-//! Runs seeds of `minikv_tests::crash_cycles`; `crash-cycles --help` has the flags. Exit code 1 when a seed failed.
+//! Runs seeds of `minikv_tests::crash_cycles`. See `crash-cycles --help` for the flags. Exits with
+//! code 1 if a seed failed.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use clap::Parser;
 use minikv_tests::crash_cycles::crash_cycles;
 
-/// Lets a simulated node crash again and again under concurrent clients
+/// Crashes a simulated node repeatedly while concurrent clients use it
 #[derive(Parser)]
 #[command(
     after_help = "Examples:\n  crash-cycles --seeds 200\n  crash-cycles --seed 17 --deaths 3"
@@ -18,7 +19,7 @@ struct Arguments {
     /// Only this seed
     #[arg(long, value_name = "N", conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Crashes in a seed
+    /// Crashes per seed
     #[arg(long, value_name = "N", default_value_t = 12)]
     deaths: u64,
 }

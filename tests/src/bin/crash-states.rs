@@ -1,8 +1,9 @@
-//! Checks crash states, with `--full` all of them; `crash-states --help` has the flags. Exit code 1 when a state failed.
+//! Checks crash states, all of them with `--full`. See `crash-states --help` for the flags. Exits
+//! with code 1 if a state failed.
 //!
-//! By default it takes all sequences of one and two steps, those of one group first. There are too many sequences of three steps for a day:
-//! `--steps 3` takes them in an order that is spread evenly over all of them, for `--minutes`, and `--from N` continues a run of the same
-//! `--seed`.
+//! By default it runs all one-step and two-step sequences, starting with those for one group. There
+//! are too many three-step sequences to run in a day, so `--steps 3` samples them evenly for
+//! `--minutes`, and `--from N` resumes a run with the same `--seed`.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,41 +20,41 @@ const EXAMPLES: &str = "Examples:
   crash-states --full --threads 1
   crash-states --steps 3 --once 11 --twice 101 --minutes 45";
 
-/// Recovers the states that crashes leave, reads them back whole and uses them
+/// Recovers from crash states, reads all data back and then uses the store
 #[derive(clap::Parser)]
 #[command(after_help = EXAMPLES)]
 struct Arguments {
-    /// Judge every state, of one crash and of two
+    /// Check every state, after one crash and after two
     #[arg(long, conflicts_with_all = ["once", "twice"])]
     full: bool,
-    /// Judge every Nth state of one crash
+    /// Check every Nth single-crash state
     #[arg(long, value_name = "N", default_value_t = 97)]
     once: u64,
-    /// Judge every Nth state of two crashes
+    /// Check every Nth double-crash state
     #[arg(long, value_name = "N", default_value_t = 997)]
     twice: u64,
-    /// Only this state, by the name that a failure gave it, and what leads to it
+    /// Check only this state, as named in a failure, and the states that lead to it
     #[arg(long, value_name = "NAME")]
     only: Option<String>,
-    /// Sequences at a time; else one per processor
+    /// Sequences to run in parallel [default: one per processor]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     threads: Option<u16>,
-    /// Only sequences of so many data groups
+    /// Run only sequences with this many data groups
     #[arg(long, value_name = "1|2", value_parser = clap::value_parser!(u16).range(1..=2))]
     groups: Option<u16>,
-    /// Sequences of three steps, in an order that is spread evenly over all of them; else those of one and two
+    /// Sample three-step sequences evenly, instead of running the one-step and two-step sequences
     #[arg(long, value_name = "3", value_parser = clap::value_parser!(u8).range(3..=3))]
     steps: Option<u8>,
-    /// End after so many minutes
+    /// Stop after this many minutes
     #[arg(long, value_name = "N")]
     minutes: Option<u64>,
-    /// Decides the order of sequences of three steps
+    /// Determines the order of three-step sequences
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
-    /// Go on where a run of the same seed ended
+    /// Resume where a run with the same seed stopped
     #[arg(long, value_name = "N", default_value_t = 0)]
     from: usize,
-    /// Switch a planted bug on: `simulate --planted` lists them (in a build with --features planted)
+    /// Enable a planted bug (needs --features planted). `simulate --planted` lists them
     #[arg(long, value_name = "BUG")]
     plant: Option<String>,
 }
@@ -120,7 +121,7 @@ fn work(arguments: &Arguments) -> Vec<Work> {
     all.filter(is_asked).collect()
 }
 
-/// All numbers below `count` once, in an order of which every part is spread over the whole range.
+/// A permutation of the numbers below `count` in which any slice is spread over the whole range.
 fn spread(count: usize, seed: u64) -> impl Iterator<Item = usize> {
     let gcd = |mut one: usize, mut other: usize| {
         while other > 0 {
@@ -128,7 +129,7 @@ fn spread(count: usize, seed: u64) -> impl Iterator<Item = usize> {
         }
         one
     };
-    // The golden section, or the next stride that reaches every number.
+    // The golden ratio, or the next stride that reaches every number.
     let mut stride = (count as f64 * 0.618_034) as usize;
     while gcd(stride.max(1), count) != 1 {
         stride += 1;
@@ -152,7 +153,7 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     let done = Mutex::new((0, Tally::default()));
     std::thread::scope(|scope| {
         let worker = || -> Result<(), String> {
-            // Each thread has a store of its own, because simulated disks cannot be shared.
+            // Each thread has its own store, because simulated disks cannot be shared.
             let mut store: Option<PreparedStore> = None;
             loop {
                 if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
@@ -181,7 +182,7 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
                 let mut done = done.lock();
                 done.0 += 1;
                 eprintln!(
-                    "{turn:>4} of {}: {} met, {} judged, {} same, {} failed, {:.0} s",
+                    "{turn:>4} of {}: {} found, {} checked, {} duplicates, {} failed, {:.0} s",
                     work.len(),
                     one.met,
                     one.judged,
@@ -204,7 +205,7 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     let (sequences, total) = done.into_inner();
     let cpu = cpu().map_or(String::new(), |cpu| format!(", {cpu:.0} s of CPU"));
     println!(
-        "{sequences} of {} sequences ({:.1} %): {} states met, {} judged, {} the same as one judged, {} failed; {seconds:.0} s{cpu}, {:.0} states/s",
+        "{sequences} of {} sequences ({:.1} %): {} states found, {} checked, {} duplicates, {} failed; {seconds:.0} s{cpu}, {:.0} states/s",
         work.len(),
         100.0 * sequences as f64 / work.len().max(1) as f64,
         total.met,
@@ -215,15 +216,16 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     );
     let end = arguments.from + sequences;
     if end < work.len() {
-        println!("goes on with --seed {} --from {end}", arguments.seed);
+        println!("resume with --seed {} --from {end}", arguments.seed);
     }
     Ok(total.failures.is_empty() && sequences > 0)
 }
 
-/// Seconds of CPU that this process took. Linux only.
+/// CPU seconds used by this process. Linux only.
 fn cpu() -> Option<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The name in brackets may hold anything. Behind it are the fields from the third on; 14 and 15 are the times of this process.
+    // The name in parentheses may contain anything. Field 3 follows it, and fields 14 and 15 are
+    // this process's CPU times.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks = |field: usize| fields.get(field - 3)?.parse::<f64>().ok();
     Some((ticks(14)? + ticks(15)?) / 100.0)
@@ -233,9 +235,10 @@ fn cpu() -> Option<f64> {
 mod tests {
     use super::*;
 
-    /// Every sequence comes once, and a tenth of the order has a tenth of every region.
+    /// Every sequence appears once, and the first tenth of the order covers a tenth of every
+    /// region.
     #[test]
-    fn the_order_meets_everything_once_and_evenly() {
+    fn order_visits_every_sequence_once_and_evenly() {
         let count = Step::sequences_of_three().len();
         let order: Vec<usize> = spread(count, 7).collect();
         let mut sorted = order.clone();

@@ -38,7 +38,7 @@ struct Arguments {
     /// Time limit of one test or seed
     #[arg(long, value_name = "SECONDS", default_value_t = 900)]
     timeout: u64,
-    /// Bugs at a time
+    /// Bugs to check in parallel
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     jobs: u16,
 }
@@ -73,7 +73,7 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     Ok(missed == 0 && caught > 0)
 }
 
-/// Calls `check` for every bug, on `jobs` threads. Returns how often it was true.
+/// Calls `check` for every bug on `jobs` threads. Returns how many calls returned true.
 fn count(jobs: u16, bugs: &[&PlantedBug], check: impl Fn(&PlantedBug) -> bool + Sync) -> usize {
     let (next, count) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let worker = || {
@@ -85,7 +85,8 @@ fn count(jobs: u16, bugs: &[&PlantedBug], check: impl Fn(&PlantedBug) -> bool + 
     count.into_inner()
 }
 
-/// Runs cargo with the feature `planted`. Returns the executables by the names of their targets: those of tests, or the others.
+/// Runs cargo with the feature `planted`. Returns the test or non-test executables, keyed by target
+/// name.
 fn cargo(arguments: &[&str], tests: bool) -> Result<BTreeMap<String, PathBuf>, String> {
     let output = Command::new("cargo")
         .args(arguments)
@@ -211,7 +212,7 @@ impl<'a> Runner<'a> {
         command
             .args(["--exact", test, "--include-ignored"])
             .current_dir(Path::new(PACKAGE).join(package))
-            // A failure that was provoked must not leave files in the source tree.
+            // A deliberate failure must not leave files in the source tree.
             .env("INSTA_UPDATE", "no")
             .env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1");
         output(&mut command, Run::of_test)

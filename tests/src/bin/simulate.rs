@@ -1,7 +1,8 @@
-//! Simulates clusters, one seed after the other; `simulate --help` has the flags. Exit code 1 when a seed failed, or when a long
-//! run never reached one of the rare states.
+//! Simulates clusters, seed by seed. See `simulate --help` for the flags. Exits with code 1 if a
+//! seed failed, or if a long run never reached one of the rare states.
 //!
-//! Always true: each seed runs in a process of its own (this program with `--one`), so that no seed depends on those before it.
+//! Always true: each seed runs in its own process (this program with `--one`), so that no seed
+//! depends on earlier ones.
 
 use std::process::{Command, ExitCode, Stdio};
 use std::str::FromStr;
@@ -34,7 +35,7 @@ enum Mix {
     Fixed,
 }
 
-/// Simulates clusters under faults, one seed after the other, each in a process of its own.
+/// Simulates clusters under faults, running each seed in its own process.
 #[derive(Clone, Debug, clap::Parser)]
 #[command(after_help = EXAMPLES)]
 struct Arguments {
@@ -44,7 +45,7 @@ struct Arguments {
     /// Number of seeds
     #[arg(long, value_name = "N", default_value_t = 100)]
     seeds: u64,
-    /// As many seeds as there is time for
+    /// Run seeds for this many minutes
     #[arg(long, value_name = "N", conflicts_with = "seeds")]
     minutes: Option<u64>,
     /// How the seeds differ
@@ -53,13 +54,13 @@ struct Arguments {
     /// Number of nodes [default: 3, 5 or 7 by the seed; 3 with --mix fixed]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=7))]
     nodes: Option<u64>,
-    /// Faults: all, disks, none, or names with commas between them (a wrong name prints all there are)
+    /// Faults: all, disks, none, or a comma-separated list (an unknown name prints the valid ones)
     #[arg(long, value_name = "NAMES", default_value = "all", value_parser = known::<Faults>)]
     faults: String,
-    /// Clients: all, or names with commas between them (a wrong name prints all there are)
+    /// Clients: all, or a comma-separated list (an unknown name prints the valid ones)
     #[arg(long, value_name = "NAMES", default_value = "all", value_parser = known::<ClientKinds>)]
     clients: String,
-    /// Simulated seconds during which faults come
+    /// Simulated seconds during which faults are injected
     #[arg(long, value_name = "SECONDS", default_value_t = 20)]
     storm: u64,
     /// Run each seed twice and compare every step of both
@@ -68,19 +69,19 @@ struct Arguments {
     /// Run every Nth seed twice; 0: none
     #[arg(long, value_name = "N", default_value_t = 0)]
     twice_every: u64,
-    /// Switch a planted bug on (in a build with --features planted)
+    /// Enable a planted bug (needs --features planted)
     #[arg(long, value_name = "BUG")]
     plant: Option<String>,
     /// List the planted bugs, with the test that catches each
     #[arg(long)]
     planted: bool,
-    /// Seeds at a time
+    /// Seeds to run in parallel
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     jobs: u16,
     /// Print the trace of every seed, not only of those that failed
     #[arg(long)]
     trace: bool,
-    /// Add the nodes' log lines to the trace, by a filter as in RUST_LOG
+    /// Add the nodes' log lines to the trace, filtered as with RUST_LOG
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
     /// Stop at the first seed that fails
@@ -112,7 +113,7 @@ impl Arguments {
         }
     }
 
-    /// The flags that decide, together with a seed, what happens.
+    /// The flags that, together with a seed, determine the run.
     fn plan_flags(&self) -> String {
         let mix = match self.mix {
             Mix::Swarm => "swarm",
@@ -148,7 +149,7 @@ impl Arguments {
     }
 }
 
-/// Checks the names, and returns them as they are.
+/// Validates the names and returns them unchanged.
 fn known<T: FromStr<Err = String>>(names: &str) -> Result<String, String> {
     names.parse::<T>().map(|_| names.to_owned())
 }
@@ -165,7 +166,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Simulates one seed in this process. Prints a line of figures, and the trace if the seed failed.
+/// Simulates one seed in this process. Prints a line of statistics, and the trace if the seed
+/// failed.
 fn one(arguments: &Arguments) -> ExitCode {
     if let Some(bug) = &arguments.plant
         && let Err(what) = minikv_tests::plant(bug)
@@ -223,7 +225,7 @@ fn hash(lines: &[String]) -> u64 {
     })
 }
 
-/// What the process of a seed printed.
+/// The output of a seed's process.
 struct Ran {
     figures: Vec<String>,
     /// Names of rare states.
@@ -357,7 +359,7 @@ fn all(arguments: &Arguments) -> ExitCode {
             if !ran.failure.is_empty() {
                 total.failed.push(seed);
                 println!("{}", ran.failure);
-                println!("FAILED seed {seed}; again by: {}", replay(arguments, seed));
+                println!("FAILED seed {seed}; to reproduce: {}", replay(arguments, seed));
                 if arguments.first {
                     stop.store(true, Ordering::Relaxed);
                 }
@@ -422,10 +424,11 @@ fn line(total: &Total, took: Duration) -> String {
     )
 }
 
-/// Seconds of CPU that all seeds took so far. Linux only.
+/// CPU seconds used by all seeds so far. Linux only.
 fn cpu_of_children() -> Option<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The name in brackets may hold anything. Behind it are the fields from the third on; 16 and 17 are the times of ended children.
+    // The name in parentheses may contain anything. Field 3 follows it, and fields 16 and 17 are
+    // the CPU times of finished children.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks = |field: usize| fields.get(field - 3)?.parse::<f64>().ok();
     Some((ticks(16)? + ticks(17)?) / 100.0).filter(|cpu| *cpu > 0.0)

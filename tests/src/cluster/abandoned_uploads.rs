@@ -1,8 +1,10 @@
-//! Clients that abandon uploads: in the middle of the body, after it, or for so long that the stage has ended when they claim it.
+//! Clients that abandon uploads during or after the body, or pause so long that the stage has ended
+//! when they claim it.
 //!
-//! Always true: an upload that was claimed late is there as a whole, or was refused. Only a node with a damaged disk answers "damaged".
+//! Always true: an upload that is claimed late is either stored completely or rejected. Only a node
+//! with a damaged disk returns "damaged".
 //!
-//! Elsewhere: an upload that was never claimed leaves nothing behind (`invariants::chunks`).
+//! Elsewhere: checking that an unclaimed upload leaves nothing behind (`invariants::chunks`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,9 +20,10 @@ use super::history::Value;
 use super::objects::{CUT_OFF, content, fill, is_large, read_all};
 use crate::rng::Rng;
 
-/// Longer than any of them is away.
+/// Longer than any client pauses.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// A client is away for up to twice this long. A sweep abandons a stage without progress after ten seconds.
+/// A client pauses for up to twice this long. A sweep abandons a stage after ten seconds without
+/// progress.
 const AWAY_MS: u64 = 11_000;
 
 #[derive(Clone)]
@@ -28,16 +31,16 @@ pub struct AbandonedUploads {
     clients: Clients,
 }
 
-/// Where a client leaves its upload.
+/// The point at which a client abandons its upload.
 #[derive(Clone, Copy, Debug)]
 enum Leaves {
     /// In the middle of the body.
     MidBody,
-    /// In the middle of the body; it abandons the stage.
+    /// In the middle of the body, explicitly abandoning the stage.
     Abandoning,
     /// After the body.
     Unclaimed,
-    /// After the body, for so many milliseconds. Then it claims the upload.
+    /// After the body, for this many milliseconds. It then claims the upload.
     ForMillis(u64),
 }
 
@@ -84,19 +87,19 @@ impl AbandonedUploads {
     }
 }
 
-/// What a client finds when the store has answered without an error.
+/// The client's finding when the store responded without an error.
 enum Found {
     Fine(&'static str),
     Wrong(&'static str),
 }
 
-/// A line for the trace. The error: a promise is broken.
+/// Returns a line for the trace, or an error if a guarantee was violated.
 fn judge(answer: Result<Found, KvError>, is_node_damaged: bool) -> Result<String, String> {
     match answer {
         Ok(Found::Fine(said)) => Ok(said.to_owned()),
         Ok(Found::Wrong(what)) => Err(format!("a late upload {what}")),
-        Err(KvError::Refused(why)) => Err(format!("an upload was refused: {why}")),
-        // A damaged member refuses rows by name until they are repaired.
+        Err(KvError::Refused(why)) => Err(format!("an upload was rejected: {why}")),
+        // A damaged replica returns an explicit error for corrupt rows until they are repaired.
         Err(KvError::Damaged(why)) if !is_node_damaged || why.starts_with(CUT_OFF) => {
             Err(format!("an upload is damaged: {why}"))
         }
@@ -172,9 +175,9 @@ async fn claim(
 mod tests {
     use super::*;
 
-    /// Seed 8000049: both copies of a block of rows had rotted on the node that was asked.
+    /// Seed 8000049: both copies of a row block were corrupt on the node that served the request.
     #[test]
-    fn a_damaged_node_may_refuse_an_upload_but_never_lose_or_change_it() {
+    fn damaged_node_may_reject_an_upload_but_never_loses_or_changes_it() {
         let refusal = || Err(KvError::Damaged("block at 0".to_owned()));
         assert!(judge(refusal(), true).is_ok());
         assert!(judge(refusal(), false).is_err());

@@ -25,7 +25,7 @@ impl Simulation {
                 match self.clients.read(100 + node, node, key).await {
                     Some(value) => _ = found.insert(key, value),
                     None => {
-                        return Err(format!("node {node} does not read key {key} in the audit"));
+                        return Err(format!("audit: node {node} cannot read key {key}"));
                     }
                 }
             }
@@ -48,9 +48,9 @@ impl Simulation {
         for node in self.nodes.intact() {
             let access = self.nodes.access(node).zip(self.nodes.running(node));
             let Some(((kv, scope), running)) = access else {
-                return Err(format!("node {node} does not run in the audit"));
+                return Err(format!("audit: node {node} is not running"));
             };
-            // In the node's scope, so that it goes by the node's clock.
+            // Run in the node's scope, so that the node's clock is used.
             let looked = scope.enter(async {
                 let mut broken = Vec::new();
                 let damage = running.status().await.damage.into_iter();
@@ -60,8 +60,8 @@ impl Simulation {
                 broken.extend(self.count(&kv).await?);
                 Ok::<_, KvError>(broken)
             });
-            let looked = looked.await.map_err(|_| "a node died by itself")?;
-            let broken = looked.map_err(|error| format!("node {node} does not count: {error}"))?;
+            let looked = looked.await.map_err(|_| "a node crashed unexpectedly")?;
+            let broken = looked.map_err(|error| format!("node {node} failed to count usage: {error}"))?;
             self.outcome.broken.extend(broken);
         }
         Ok(())
@@ -86,7 +86,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Whether the directory calls a node active. `None`: no node answers.
+    /// Whether the directory lists a node as active. `None` if no node responds.
     async fn is_active(&self, node: u64) -> Option<bool> {
         for through in self
             .nodes
@@ -110,14 +110,14 @@ impl Simulation {
         None
     }
 
-    /// No transaction, intent, bucket change or session of an earlier run may be left.
+    /// No transaction, intent, bucket change or session from an earlier boot may remain.
     pub(super) async fn nothing_is_left(&self) -> Result<(), String> {
         let left = || leftovers::check(&self.running());
         let waited = self.until("nothing is left behind", || left().is_empty());
         waited.await.map_err(|why| format!("{why}: {:?}", left()))
     }
 
-    /// Scrubbers find all damage, whether or not anybody reads it, and other members repair it.
+    /// Scrubbers find all damage, even in data that is never read, and other replicas repair it.
     async fn damage_is_repaired(&self) -> Result<(), String> {
         if !self.nodes.any_disk_failed() {
             return Ok(());
@@ -145,7 +145,7 @@ impl Simulation {
         }
     }
 
-    /// The usage of each bucket must be what is stored in it.
+    /// The usage of each bucket must match its contents.
     async fn count(&self, kv: &Kv) -> Result<Vec<String>, KvError> {
         let mut broken = usage::check_tenants(kv).await?;
         let fixed = [BUCKET, versions::BUCKET].map(str::to_owned);
@@ -162,11 +162,11 @@ impl Simulation {
         Ok(broken)
     }
 
-    /// Aborts the uploads that clients left.
+    /// Aborts the uploads that clients left open.
     async fn abort_uploads(&self) -> Result<(), String> {
         let whole = self.nodes.intact().into_iter().next();
         let Some((kv, scope)) = whole.and_then(|node| self.nodes.access(node)) else {
-            return Err("no node runs in the audit".to_owned());
+            return Err("audit: no node is running".to_owned());
         };
         let names = self.buckets.names().into_iter();
         let names: Vec<String> = names.chain([BUCKET.to_owned()]).collect();
@@ -181,8 +181,8 @@ impl Simulation {
             }
             Ok::<_, KvError>(())
         });
-        let aborted = aborted.await.map_err(|_| "a node died by itself")?;
-        aborted.map_err(|error| format!("an upload is not aborted in the audit: {error}"))
+        let aborted = aborted.await.map_err(|_| "a node crashed unexpectedly")?;
+        aborted.map_err(|error| format!("audit: failed to abort an upload: {error}"))
     }
 
     /// Waits until stages have ended, freed chunks are released, and members have the copies that they lacked.
@@ -201,7 +201,7 @@ impl Simulation {
             }
             if now() > deadline {
                 return Err(format!(
-                    "chunks do not come to rest:\n    {}",
+                    "chunks did not settle:\n    {}",
                     loose.join("\n    ")
                 ));
             }
@@ -209,7 +209,8 @@ impl Simulation {
         }
     }
 
-    /// Whether all replicas have applied the same entries. Without clients that stays so.
+    /// Whether all replicas have applied the same entries. Once true, it stays true without
+    /// clients.
     pub(super) fn all_at_same_index(&self) -> bool {
         let whole = self.nodes.intact();
         let mut copies = self.nodes.replicas();

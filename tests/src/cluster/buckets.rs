@@ -1,9 +1,10 @@
-//! Clients that make buckets, change them and delete them when they are empty, while others write into them and leave uploads there.
+//! Clients that create and change buckets and delete them when empty, while others write to them
+//! and leave uploads open.
 //!
-//! Always true: the settings of a bucket say which bucket of its name it is (the *incarnation*) and which change was the last, so a client
-//! knows which bucket and which settings it has seen.
+//! Always true: a bucket's settings record which bucket of that name it is (the *incarnation*) and
+//! its last change, so a client knows which bucket and settings it saw.
 //!
-//! Elsewhere: what must hold (`invariants::bucket_life`).
+//! Elsewhere: the invariants (`invariants::bucket_life`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,17 +27,17 @@ use crate::invariants::bucket_life;
 use crate::invariants::order::Found;
 use crate::rng::Rng;
 
-/// Few, so that clients meet.
+/// Few names, so that clients contend.
 const NAMES: u64 = 2;
-/// Keys in each bucket. They lie in more than one group.
+/// Keys per bucket. They are spread over more than one group.
 pub const KEYS: u64 = 3;
 /// The number of clients.
 pub const COUNT: u64 = 2;
 
-/// Names one of the buckets that a name has had: its creation writes this into its settings.
+/// Identifies one of the buckets that have had a name. It is written to the settings at creation.
 pub type Incarnation = Value;
 
-/// A call, as one name sees it.
+/// A request for one bucket name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Asked {
     Create,
@@ -48,10 +49,10 @@ pub enum Asked {
     Read(u64),
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Told {
-    /// No answer, or "outcome unknown".
+    /// No response, or "outcome unknown".
     Nothing,
     Done,
     NoBucket,
@@ -68,7 +69,7 @@ pub struct Call {
     pub client: u64,
     pub name: u64,
     pub asked: Asked,
-    /// Names what the call writes.
+    /// Identifies the value that the call writes.
     pub mark: Value,
     /// The bucket that the client had looked up.
     pub incarnation: Option<Incarnation>,
@@ -107,7 +108,7 @@ fn key_of(key: u64) -> Bytes {
     Bytes::from(format!("key-{key}"))
 }
 
-/// What the settings of a bucket say: its incarnation, and their last change.
+/// Parses a bucket's incarnation and last change from its settings.
 fn facts(bucket: &Bucket) -> (Incarnation, Value) {
     let text = std::str::from_utf8(&bucket.settings).unwrap_or_default();
     let (incarnation, change) = text.split_once('.').unwrap_or_default();
@@ -148,7 +149,7 @@ impl Buckets {
         }
     }
 
-    /// Sends a call and records the outcome. Returns whether it was answered.
+    /// Sends a call and records the outcome. Returns whether it got a response.
     async fn call(&self, client: u64, node: u64, name: u64, asked: Asked) -> bool {
         let mark = self.clients.value();
         let call = Call {
@@ -174,7 +175,7 @@ impl Buckets {
         let refused = |why: &Refusal| match (asked, why) {
             (Asked::Create | Asked::Find, _) => None,
             (_, Refusal::NoSuchBucket) => Some(Told::NoBucket),
-            // Nobody else ends the upload of a client: it went with its bucket.
+            // No other client ends this upload, so it was removed with its bucket.
             (Asked::Put(_), Refusal::NoSuchUpload) => Some(Told::NoBucket),
             (Asked::Drop, Refusal::BucketNotEmpty) => Some(Told::NotEmpty),
             _ => None,
@@ -194,7 +195,7 @@ impl Buckets {
                     Some(told) => call.told = told,
                     None => {
                         happened = false;
-                        self.wrong(format!("{call}: refused: {why}"));
+                        self.wrong(format!("{call}: rejected: {why}"));
                     }
                 }
                 String::new()
@@ -203,7 +204,7 @@ impl Buckets {
                 happened = false;
                 why
             }
-            // A damaged member refuses rows by name until they are repaired.
+            // A damaged replica returns an explicit error for corrupt rows until they are repaired.
             Ended::Answered(Err(KvError::Damaged(why)))
                 if matches!(asked, Asked::Read(_) | Asked::Find)
                     && !self.clients.nodes.is_damaged(node) =>
@@ -298,7 +299,7 @@ impl Buckets {
                     match mark % 4 {
                         0 => put_in_parts(&kv, &bucket, key, bytes, &etag).await?,
                         left => {
-                            // An open upload does not hold the bucket.
+                            // An open upload does not block deletion of the bucket.
                             if left == 1 {
                                 leave_upload(&kv, &bucket, key.clone(), bytes.clone()).await?;
                             }
@@ -347,14 +348,14 @@ impl Buckets {
         (incarnation, ended)
     }
 
-    /// Reads everything through one node, when the clients have stopped.
+    /// Reads everything through one node, after the clients have stopped.
     pub async fn audit(&self, node: u64) -> Result<(), String> {
         for name in 0..NAMES {
             let looks = (0..KEYS).map(Asked::Read).chain([Asked::Find]);
             for asked in looks {
                 if !self.call(100 + node, node, name, asked).await {
                     return Err(format!(
-                        "node {node} does not answer {asked:?} in the audit"
+                        "audit: node {node} does not respond to {asked:?}"
                     ));
                 }
             }
@@ -366,7 +367,8 @@ impl Buckets {
         (0..NAMES).map(name_of).collect()
     }
 
-    /// Names whose answers no order of the calls explains, and the number of names that were not decided in time.
+    /// Returns the bucket names whose histories are not linearizable, and the number of names whose
+    /// check did not finish in time.
     pub fn broken(&self) -> (Vec<String>, usize) {
         let (mut broken, mut undecided) = (Vec::new(), 0);
         for name in 0..NAMES {
@@ -382,7 +384,7 @@ impl Buckets {
                     let lines: Vec<String> =
                         of_name.iter().map(|call| format!("    {call}")).collect();
                     broken.push(format!(
-                        "bucket {name}: no order of its calls explains what was told\n{}",
+                        "bucket {name}: no order of its calls explains the responses\n{}",
                         lines.join("\n")
                     ));
                 }

@@ -9,17 +9,17 @@ pub enum ClientKind {
     Objects,
     /// Write and delete versions of a key: `versions`.
     Versions,
-    /// Make, change and delete buckets: `buckets`.
+    /// Create, change and delete buckets: `buckets`.
     Buckets,
     /// Keep buckets full while their limits change: `limits`.
     Limits,
-    /// Hold locks by their times to live: `locks`.
+    /// Hold locks with TTLs: `locks`.
     Locks,
-    /// Follow the feed of changes: `watchers`.
+    /// Follow the change feed: `watchers`.
     Watchers,
-    /// Begin uploads and do not finish them, or late: `abandoned_uploads`.
+    /// Start uploads and finish them late or never: `abandoned_uploads`.
     AbandonedUploads,
-    /// Read slowly what is overwritten or deleted meanwhile, after the faults: `downloads`.
+    /// After the faults, slowly read objects while they are overwritten or deleted: `downloads`.
     Downloads,
 }
 
@@ -34,7 +34,7 @@ pub(super) const ALL: [(&str, ClientKind); 8] = [
     ("downloads", ClientKind::Downloads),
 ];
 
-/// The kinds that take part.
+/// The enabled kinds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClientKinds(pub(super) BTreeSet<ClientKind>);
 
@@ -51,7 +51,7 @@ impl ClientKinds {
 impl FromStr for ClientKinds {
     type Err = String;
 
-    /// `all`, or names with commas between them.
+    /// Parses `all` or a comma-separated list of names.
     fn from_str(names: &str) -> Result<ClientKinds, String> {
         if names == "all" {
             return Ok(ClientKinds::all());

@@ -1,10 +1,10 @@
-//! Clients that write, read and list objects through any node, and record the answers.
+//! Clients that write, read and list objects through any node, and record the responses.
 //!
 //! Always true:
-//! * a request runs in the scope of the node that it was sent to. If the node crashes, the request ends with it, and its outcome is
-//!   unknown;
-//! * the outcome is also unknown after ten seconds without an answer;
-//! * every write has a value of its own, which can be read from the bytes.
+//! * a request runs in the scope of the node that it was sent to. If the node crashes, the request
+//!   ends with it, and its outcome is unknown;
+//! * the outcome is also unknown after ten seconds without a response;
+//! * every write has a unique value, which can be recovered from its data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,12 +23,12 @@ use super::trace::Trace;
 use crate::rng::Rng;
 
 pub const BUCKET: &str = "bucket";
-/// From this number on keys come in pairs, which are written in one transaction.
+/// Keys from this number up come in pairs, which are written in one transaction.
 pub const PAIRS: u64 = 100;
 pub const PAIR_COUNT: u64 = 3;
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What all clients share.
+/// State shared by all clients.
 #[derive(Clone)]
 pub struct Clients {
     pub nodes: Nodes,
@@ -36,7 +36,7 @@ pub struct Clients {
     pub trace: Trace,
     /// The number of keys.
     pub keys: u64,
-    /// Answers that are wrong by themselves: wrong bytes, refusals without a reason.
+    /// Responses that are wrong regardless of the history: wrong data, or unjustified rejections.
     pub wrong: Arc<parking_lot::Mutex<Vec<String>>>,
     next_value: Arc<std::sync::atomic::AtomicU64>,
 }
@@ -65,7 +65,7 @@ impl Clients {
         while !stop.load(std::sync::atomic::Ordering::Relaxed) {
             clock::sleep(Duration::from_millis(rng.below(120))).await;
             let fine = self.once(number, node, &mut rng).await;
-            // It goes to another node after a failure, and now and then.
+            // Switch to another node after a failure, and occasionally at random.
             if !fine || rng.percent(10) {
                 node = 1 + rng.below(self.nodes.count());
             }
@@ -123,8 +123,8 @@ impl Clients {
         }
     }
 
-    /// Writes both keys of a pair in one transaction, mostly over two groups. `checked`: only if both still have the value that a read of
-    /// the first one found.
+    /// Writes both keys of a pair in one transaction, usually across two groups. If `checked`, both
+    /// must still have the value that was read from the first.
     async fn write_pair(&self, client: u64, node: u64, pair: u64, checked: bool) -> bool {
         let there = match checked {
             true => match self.read(client, node, pair).await {
@@ -208,7 +208,7 @@ impl Clients {
                 opens
                     .into_iter()
                     .for_each(|open| self.history.never_happened(open));
-                let what = format!("client {client} at node {node}: pair {pair} refused: {why}");
+                let what = format!("client {client} at node {node}: pair {pair} rejected: {why}");
                 self.wrong.lock().push(what.clone());
                 (what, false)
             }
@@ -276,7 +276,7 @@ impl Clients {
         match clock::timeout(timeout, work).await {
             Ok(Ok(answer)) => Ended::Answered(answer),
             Ok(Err(_)) => Ended::NoAnswer("the node died"),
-            Err(_) => Ended::NoAnswer("no answer"),
+            Err(_) => Ended::NoAnswer("no response"),
         }
     }
 
@@ -328,7 +328,7 @@ impl Clients {
         self.written(client, node, key, What::Delete, open, ended, false)
     }
 
-    #[allow(clippy::too_many_arguments, reason = "a call and what came of it")]
+    #[allow(clippy::too_many_arguments, reason = "a call and its outcome")]
     fn written(
         &self,
         client: u64,
@@ -348,7 +348,7 @@ impl Clients {
                 Refusal::PreconditionFailed | Refusal::NoSuchKey,
             ))) if refusable => {
                 self.history.end(open, Told::Refused);
-                ("refused".to_owned(), true)
+                ("rejected".to_owned(), true)
             }
             // The gateway was paused for so long that the stage was abandoned.
             Ended::Answered(Err(KvError::Refused(Refusal::StageGone))) => {
@@ -358,7 +358,7 @@ impl Clients {
             Ended::Answered(Err(KvError::Refused(why))) => {
                 self.history.never_happened(open);
                 let what =
-                    format!("client {client} at node {node}, key {key}: {what:?} refused: {why}");
+                    format!("client {client} at node {node}, key {key}: {what:?} rejected: {why}");
                 self.wrong.lock().push(what.clone());
                 (what, false)
             }
@@ -383,7 +383,7 @@ impl Clients {
         fine
     }
 
-    /// The value that was there. `None`: no answer.
+    /// Returns the value that was read, or `None` if there was no response.
     pub async fn read(&self, client: u64, node: u64, key: u64) -> Option<Option<Value>> {
         self.read_at(client, node, key, false).await
     }
@@ -413,18 +413,19 @@ impl Clients {
             Ended::Answered(Ok(found)) => found,
             Ended::Answered(Err(KvError::Refused(why))) => {
                 let what =
-                    format!("client {client} at node {node}, key {key}: a read was refused: {why}");
+                    format!("client {client} at node {node}, key {key}: a read was rejected: {why}");
                 self.wrong.lock().push(what);
                 return None;
             }
-            // A damaged member refuses rows by name until they are repaired.
+            // A damaged replica returns an explicit error for corrupt rows until they are repaired.
             Ended::Answered(Err(KvError::Damaged(why))) if self.nodes.is_damaged(node) => {
                 self.trace.say(format!(
                     "client {client} at node {node}: key {key} Read: damaged: {why}"
                 ));
                 return None;
             }
-            // On a nearly full disk freed bytes are released soon, and who begins to read them later is cut off.
+            // On a nearly full disk, freed data is released quickly, so a read that starts late is
+            // cut off.
             Ended::Answered(Err(KvError::Damaged(why)))
                 if why.starts_with(CUT_OFF) && self.nodes.any_full() =>
             {
