@@ -1,4 +1,4 @@
-//! Lists a bucket: each group answers for its own vshards, and their pages are merged.
+//! Lists a bucket: each group lists its own shards, and the pages are merged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,13 +17,14 @@ use crate::types::{
     Bucket, KvError, ListPage, ListPoint, ListRequest, UploadsItem, UploadsPage, UploadsRequest,
 };
 
-/// How often a page is read again because the groups did not own all vshards between them: the map was changing.
+/// Maximum attempts to read a page while the shard map is changing and the groups do not cover all
+/// shards.
 const MAX_READS: usize = 8;
-/// How much more than its even share each group is asked for, in standard deviations of that share. Nine in ten pages then need
-/// one round.
+/// Extra items requested from each group beyond its even share, in standard deviations of that
+/// share. With this margin, 90% of pages need only one round.
 const EXTRA_DEVIATIONS: f64 = 2.5;
-/// Items that a remote group is asked for at a time when prefixes are rolled up. Each seek past a large prefix is a request to
-/// another node, and one read may make only so many.
+/// Items per request to a remote group when prefixes are rolled up. Each seek past a large prefix
+/// is a request to another node, and a read may make only a limited number of them.
 const MAX_ROLLED_UP_REMOTE: usize = 32;
 
 impl Kv {
@@ -36,7 +37,7 @@ impl Kv {
             self.router().reload_map().await?;
         }
         Err(KvError::Unavailable(
-            "the map of vshards changes too fast".to_owned(),
+            "the shard map is changing too quickly".to_owned(),
         ))
     }
 
@@ -143,15 +144,15 @@ impl Kv {
     }
 }
 
-/// How many items to ask each group for, if `max` are wanted in all. Keys are hashed over the groups, so the standard deviation
-/// of a group's share is about the root of the even share.
+/// The number of items to request from each group to get `max` in total. Keys are hashed across the
+/// groups, so the standard deviation of a group's share is about the square root of the even share.
 fn share_of(max: usize, groups: usize) -> usize {
     let even = max as f64 / groups as f64;
     (even + EXTRA_DEVIATIONS * even.sqrt()).ceil() as usize + 1
 }
 
-/// The first `max` items of all pages. A page that is not its group's last one limits the result to where it ends, because that
-/// group may have more right behind it.
+/// The first `max` items across all pages. The result stops at the end of any truncated page,
+/// because that group may have more items immediately after it.
 fn merge_uploads(pages: Vec<UploadsPage>, max: usize) -> UploadsPage {
     let name = |item: &UploadsItem| match item {
         UploadsItem::Upload(upload) => upload.key.clone(),
@@ -162,7 +163,7 @@ fn merge_uploads(pages: Vec<UploadsPage>, max: usize) -> UploadsPage {
         .filter(|page| page.truncated)
         .filter_map(|page| page.items.last().map(name))
         .min();
-    // All uploads of a key are in one group, in their order; a prefix may be in several.
+    // All uploads of a key are in one group, already sorted. A prefix may appear in several groups.
     let mut lines: BTreeMap<Bytes, Vec<UploadsItem>> = BTreeMap::new();
     let mut truncated = known_up_to.is_some();
     for item in pages.into_iter().flat_map(|page| page.items) {

@@ -1,13 +1,16 @@
-//! The API of the core: everything that a gateway may ask of the store.
+//! The core's API: every operation that a gateway can request from the store.
 //!
 //! Always true:
-//! * Every answer is linearizable. A LIST page shows each key as it was at some moment between request and answer.
-//! * Every `Ok` of a write is durable.
-//! * A refusal is final and left nothing behind. `Unavailable`, `SlowDown` and `NoRoom` mean that nothing was changed: try again later.
-//!   `Unknown` means that it may or may not have happened; the core never proposes it again.
+//! * Every result is linearizable. A LIST page shows each key as it was at some point between
+//!   request and response.
+//! * A write that returns `Ok` is durable.
+//! * A rejection is final and has no effect. `Unavailable`, `SlowDown` and `NoRoom` mean that
+//!   nothing changed and the caller can retry later. `Unknown` means that the write may or may not
+//!   have happened; the core never proposes it again.
 //!
-//! A `Bucket` is a copy of the facts that a request is planned with. If they changed meanwhile, apply notices by their epoch
-//! and the request is planned anew in here (`plan`). A gateway need not care.
+//! A `Bucket` is a copy of the bucket state that a request is planned against. If that state has
+//! changed, apply detects the stale epoch and the request is replanned here (`plan`), transparently
+//! to the gateway.
 
 mod changed;
 pub(crate) mod changes;
@@ -44,7 +47,7 @@ use crate::state::read;
 use crate::store::Store;
 use crate::txn::driver;
 
-/// The store, through one node. Cheap to clone.
+/// A handle to the store through one node. Cheap to clone.
 #[derive(Clone)]
 pub struct Kv {
     inner: Arc<Inner>,
@@ -52,7 +55,7 @@ pub struct Kv {
     origin: Bytes,
 }
 
-/// Whether a write may still happen to a bucket whose facts have changed.
+/// Decides whether a write is still allowed after the bucket's state has changed.
 pub type Recheck = Arc<dyn Fn(&Bucket) -> bool + Send + Sync>;
 
 pub(crate) struct Inner {
@@ -72,8 +75,9 @@ impl Kv {
         }
     }
 
-    /// The same store. Before a write is planned anew because its bucket changed, `recheck` is asked about the new facts; if it
-    /// says no, the write fails with `Refused(Forbidden)`, and nothing was changed.
+    /// Returns a handle that calls `recheck` with the new bucket state before replanning a write
+    /// whose bucket has changed. If it returns false, the write fails with `Refused(Forbidden)` and
+    /// changes nothing.
     pub fn with_recheck(&self, recheck: Recheck) -> Kv {
         Kv {
             inner: self.inner.clone(),
@@ -82,13 +86,15 @@ impl Kv {
         }
     }
 
-    /// The same store, whose writes record `origin` in the change feed (`KeyChange::origin`) from cluster version 7 on.
+    /// Returns a handle whose writes record `origin` in the change feed (`KeyChange::origin`).
+    /// Takes effect from cluster version 7.
     pub fn with_origin(self, origin: Bytes) -> Kv {
         Kv { origin, ..self }
     }
 
     fn origin(&self) -> Bytes {
-        // A write must not raise the version of a single node, and end its rollback window, for an optional field.
+        // An optional field must not make a write raise a single node's version, which would end
+        // its rollback window.
         if !self.origin.is_empty() && self.cluster_version() >= ORIGINS {
             self.origin.clone()
         } else {
@@ -101,13 +107,13 @@ impl Kv {
         self.router().cluster_cache.version()
     }
 
-    /// Succeeds if the cluster has this version. A single node raises its version; in a cluster, `Refused(Unsupported)` names the
-    /// command that does.
+    /// Succeeds if the cluster supports this version. A single node raises its version
+    /// automatically; a cluster returns `Refused(Unsupported)` with the command that raises it.
     pub async fn require_version(&self, needed: ClusterVersion) -> Result<(), KvError> {
         self.router().require_version(needed).await
     }
 
-    /// What `recheck` says of these facts; without one, yes.
+    /// The result of `recheck` for this bucket state, or true if no `recheck` is set.
     pub fn still_may(&self, changed: &Bucket) -> bool {
         self.recheck.as_ref().is_none_or(|may| may(changed))
     }
@@ -116,7 +122,8 @@ impl Kv {
         &self.inner.router
     }
 
-    /// Milliseconds since 1970, by this node's clock, or by those of the majority of the cluster if this one is wrong.
+    /// Unix time in milliseconds, from this node's clock or, if that is wrong, from the clocks of
+    /// the cluster's majority.
     pub fn now_ms(&self) -> u64 {
         self.router().cluster_cache.now_ms()
     }
@@ -128,45 +135,48 @@ impl Kv {
 
     // ---- buckets ----
 
-    /// Answers after every group has the bucket's facts.
+    /// Returns once every group has the bucket's state.
     pub async fn create_bucket(&self, create: CreateBucket) -> Result<Bucket, CreateBucketError> {
         self.router().create_bucket(create).await
     }
 
-    /// The bucket's facts. `None` comes from a linearizable read of group 0.
+    /// The bucket's state. `None` is based on a linearizable read of group 0.
     pub async fn bucket(&self, name: &str) -> Result<Option<Bucket>, KvError> {
         self.router().bucket(name).await
     }
 
-    /// The bucket's facts and the identity revision, in one linearizable read of group 0. Costs hardly more than `bucket`.
+    /// The bucket's state and the identity revision, in one linearizable read of group 0. Costs
+    /// little more than `bucket`.
     pub async fn bucket_and_identity(&self, name: &str) -> Result<(Option<Bucket>, u64), KvError> {
         self.router().bucket_and_identity(name).await
     }
 
-    /// All buckets of a tenant, by name.
+    /// All buckets of a tenant, sorted by their names.
     pub async fn buckets(&self, tenant: TenantId) -> Result<Vec<Bucket>, KvError> {
         self.router().buckets(tenant).await
     }
 
-    /// The buckets of all tenants, by name.
+    /// The buckets of all tenants, sorted by their names.
     pub async fn all_buckets(&self) -> Result<Vec<Bucket>, KvError> {
         self.router().all_buckets().await
     }
 
-    /// Deletes a bucket without versions and delete markers. Open uploads end with it. `Refused(NoSuchBucket | BucketNotEmpty)`.
+    /// Deletes a bucket that has no versions or delete markers, and aborts its open uploads. Fails
+    /// with `Refused(NoSuchBucket | BucketNotEmpty)`.
     pub async fn delete_bucket(&self, name: &str) -> Result<(), KvError> {
         driver::delete_bucket(self.router(), name, |_| true).await
     }
 
-    /// The same for this very bucket, and not for another one that has got its name meanwhile.
+    /// Like `delete_bucket`, but only if the name still refers to the bucket with this ID.
     pub async fn delete_this_bucket(&self, name: &str, id: BucketId) -> Result<(), KvError> {
         let is_meant = |bucket: &Bucket| bucket.id == id && self.still_may(bucket);
         driver::delete_bucket(self.router(), name, is_meant).await
     }
 
-    /// Changes versioning, lock, owner or settings. `change` gets the present facts, again if they change meanwhile. What it
-    /// does to id, name, tenant, creation time or epoch has no effect, and object lock cannot be disabled.
-    /// `Refused(LockNeedsVersions)`: a bucket with object lock must have versioning enabled.
+    /// Changes versioning, object lock, owner or settings. `change` is called with the current
+    /// state, and again if that changes concurrently. Changes to the ID, name, tenant, creation
+    /// time or epoch are ignored, and object lock cannot be disabled. `Refused(LockNeedsVersions)`:
+    /// a bucket with object lock must have versioning enabled.
     pub async fn change_bucket(
         &self,
         name: &str,
@@ -176,8 +186,8 @@ impl Kv {
         self.router().change_bucket(name, may, change).await
     }
 
-    /// What the bucket is charged for: all versions, parts and open stages. The groups are asked one after the other, so during
-    /// writes the sum is of no single moment.
+    /// The bucket's usage: all versions, parts and open stages. Groups are queried one at a time,
+    /// so under concurrent writes the sum is not a point-in-time value.
     pub async fn usage(&self, bucket: &Bucket) -> Result<Usage, KvError> {
         let mut usage = Usage::default();
         for group in self.router().data_groups()? {
@@ -191,12 +201,13 @@ impl Kv {
 
     // ---- tenants and credentials ----
 
-    /// The tenant of this name, which is created if there is none. `default` always exists and is `TenantId(1)`.
+    /// Returns the tenant with this name, creating it if necessary. `default` always exists and is
+    /// `TenantId(1)`.
     pub async fn ensure_tenant(&self, name: &str) -> Result<TenantId, KvError> {
         self.router().ensure_tenant(name).await
     }
 
-    /// `None`: there is a tenant of this name.
+    /// Returns `None` if a tenant with this name already exists.
     pub async fn create_tenant(
         &self,
         name: &str,
@@ -205,8 +216,8 @@ impl Kv {
         self.router().create_tenant(name, settings).await
     }
 
-    /// Reads users, access keys and policies: one linearizable view of group 0. `look` may run more than once, and on incomplete rows;
-    /// only its last result counts.
+    /// Reads users, access keys and policies from one linearizable view of group 0. `look` may run
+    /// more than once, and on incomplete rows; only its last result is used.
     pub async fn identities<T>(
         &self,
         look: impl Fn(&IdentityView<'_>) -> Result<T, EngineError>,
@@ -214,8 +225,9 @@ impl Kv {
         self.router().identities(look).await
     }
 
-    /// Changes one of them. `plan` sees a linearizable view, and its change is committed only while that view is still true; otherwise
-    /// it plans again. Returns what it returned at last.
+    /// Changes a user, access key or policy. `plan` sees a linearizable view, and its change is
+    /// committed only if that view is still current; otherwise `plan` runs again. Returns the
+    /// result of its last run.
     pub async fn change_identity<T, E: From<KvError>>(
         &self,
         plan: impl Fn(&IdentityView<'_>) -> Result<Result<(IdentityChange, T), E>, EngineError>,
@@ -227,7 +239,7 @@ impl Kv {
         self.router().root_credentials().await
     }
 
-    /// `None`: there is no such key.
+    /// Returns `None` if the key does not exist.
     pub async fn access_key(&self, access_key: &str) -> Result<Option<AccessKey>, KvError> {
         let found = self.router().credential(access_key).await?;
         Ok(found.map(|credential| AccessKey {
@@ -238,14 +250,15 @@ impl Kv {
         }))
     }
 
-    // ---- secrets of the whole cluster ----
+    // ---- cluster-wide secrets ----
 
-    /// What the nodes of the cluster share under this name, from a linearizable read.
+    /// The cluster-wide secret with this name, from a linearizable read.
     pub async fn secret(&self, name: &str) -> Result<SharedSecret, KvError> {
         self.router().secret(name).await
     }
 
-    /// Replaces a secret if it still has this revision (0: there was none). Returns whether it did.
+    /// Replaces a secret if it still has this revision (0 means absent). Returns whether it was
+    /// replaced.
     pub async fn set_secret(
         &self,
         name: &str,
@@ -257,7 +270,7 @@ impl Kv {
 
     // ---- the gateway's own rows ----
 
-    /// A row of such a table, from a linearizable read.
+    /// One row of a shared table, from a linearizable read.
     pub async fn shared_row(
         &self,
         table: SharedTable,
@@ -266,12 +279,13 @@ impl Kv {
         self.router().shared_row(table, key).await
     }
 
-    /// Keys and values of a table, in order.
+    /// All keys and values of a table, sorted by key.
     pub async fn shared_rows(&self, table: SharedTable) -> Result<Vec<(Bytes, Bytes)>, KvError> {
         self.router().shared_rows(table).await
     }
 
-    /// Replaces a row if it still has this revision (0: there was none). `None` deletes it. Returns whether it did.
+    /// Replaces a row if it still has this revision (0 means absent). `None` deletes it. Returns
+    /// whether it was changed.
     pub async fn put_shared_row(
         &self,
         table: SharedTable,
@@ -283,13 +297,14 @@ impl Kv {
         router.put_shared_row(table, key, revision, value).await
     }
 
-    /// Tells this store apart from others: 32 hex digits, the same on all nodes and for ever.
+    /// The store's unique ID: 32 hex digits, identical on all nodes and never changed.
     pub async fn store_id(&self) -> Result<String, KvError> {
         self.router().store_id().await
     }
 
-    /// For work that one node does for all: `Some` on the node that leads group 0, or believes so for a moment longer. While the number is
-    /// the same, no read of group 0 has another result. Costs nothing.
+    /// For work that one node does for the whole cluster: `Some` on the leader of group 0, and
+    /// briefly on a former leader. Reads of group 0 return the same results as long as the number
+    /// is unchanged. Costs nothing.
     pub fn led_directory(&self) -> Option<u64> {
         self.router().led_directory()
     }

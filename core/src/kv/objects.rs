@@ -1,4 +1,4 @@
-//! Objects: written, found, deleted, and copied within a vshard.
+//! Writes, looks up and deletes objects, and copies them within a shard.
 
 use bytes::Bytes;
 use minikv_proto::entry as wire;
@@ -63,7 +63,7 @@ impl Kv {
         }
     }
 
-    /// Refuses a condition on a revision if not every node of the cluster understands it.
+    /// Rejects a revision condition unless every node in the cluster supports it.
     pub(super) async fn prepare_for(&self, conditions: &Conditions) -> Result<(), KvError> {
         match conditions.if_match_revision {
             None => Ok(()),
@@ -72,7 +72,8 @@ impl Kv {
         }
     }
 
-    /// Finds a version, which may be a delete marker (the gateway answers 404 or 405 then). `None`: there certainly is none.
+    /// Finds a version, which may be a delete marker (the gateway then responds with 404 or 405).
+    /// `None`: it definitely does not exist.
     pub async fn head(
         &self,
         bucket: &Bucket,
@@ -93,9 +94,10 @@ impl Kv {
         }
     }
 
-    /// `Current` removes the object or adds a delete marker, as the bucket's versioning says. `Null` and `Id` remove that
-    /// version for good. Deleting what is not there is no error (`existed: false`), unless a condition needs it.
-    /// `Refused(Locked)`: object lock protects the version.
+    /// `Current` removes the object or adds a delete marker, depending on the bucket's versioning.
+    /// `Null` and `Id` remove that version permanently. Deleting a missing version is not an error
+    /// (`existed: false`) unless a condition requires it to exist. `Refused(Locked)`: object lock
+    /// protects the version.
     pub async fn delete(
         &self,
         bucket: &Bucket,
@@ -124,7 +126,7 @@ impl Kv {
             VersionSelector::Null => Some(wire::delete_version::Version::Null(true)),
             VersionSelector::Id(id) => match id.open(plan.route.vshard) {
                 Some(seq) => Some(wire::delete_version::Version::Seq(seq)),
-                // An id that was never given out.
+                // This ID was never issued.
                 None if conditions.is_some() => return Err(Refusal::NoSuchVersion.into()),
                 None => return Ok(Deleted::default()),
             },
@@ -147,8 +149,8 @@ impl Kv {
         }
     }
 
-    /// Replaces the tags of a version, which stays the same version. `Refused(NoSuchKey | NoSuchVersion)`: it is not there, or
-    /// it is a delete marker.
+    /// Replaces a version's tags without creating a new version.
+    /// `Refused(NoSuchKey | NoSuchVersion)`: the version does not exist or is a delete marker.
     pub async fn set_tags(
         &self,
         bucket: &Bucket,
@@ -159,8 +161,9 @@ impl Kv {
         self.change_tags(bucket, key, which, tags, None).await
     }
 
-    /// As `set_tags`, for who changes a part of them. `Refused(PreconditionFailed)`: they are no longer what they were in `version`,
-    /// so nothing was changed. Needs `can_replace_tags`.
+    /// Like `set_tags`, for callers that change only some tags. `Refused(PreconditionFailed)`: the
+    /// tags no longer match those in `version`, and nothing was changed. Requires
+    /// `can_replace_tags`.
     pub async fn replace_tags(
         &self,
         bucket: &Bucket,
@@ -172,7 +175,8 @@ impl Kv {
         self.change_tags(bucket, key, which, tags, old).await
     }
 
-    /// Whether every node of the cluster knows `replace_tags`. One that is alone learns it now.
+    /// Whether every node in the cluster supports `replace_tags`. A single node raises its version
+    /// here.
     pub async fn can_replace_tags(&self) -> bool {
         self.router().raise_version_if_alone(REPLACES_TAGS).await
     }
@@ -190,12 +194,12 @@ impl Kv {
             VersionSelector::Current => None,
             VersionSelector::Null => Some(wire::set_tags::Version::Null(true)),
             VersionSelector::Id(id) => {
-                // An id that was never given out does not open.
+                // An ID that was never issued fails to decode.
                 let seq = id.open(plan.route.vshard).ok_or(Refusal::NoSuchVersion)?;
                 Some(wire::set_tags::Version::Seq(seq))
             }
         };
-        // Removing tags frees room.
+        // Removing tags frees space.
         let kind = if tags.is_empty() {
             WriteKind::Releasing
         } else {
@@ -215,8 +219,9 @@ impl Kv {
         }
     }
 
-    /// Changes the lock of a version, which stays the same version. `Refused(Locked)`: its present lock does not allow that;
-    /// `NoLock`: the bucket has no object lock; `NoSuchKey | NoSuchVersion`: as with `set_tags`.
+    /// Changes a version's lock without creating a new version. `Refused(Locked)`: the current lock
+    /// forbids the change; `NoLock`: the bucket has no object lock; `NoSuchKey | NoSuchVersion`: as
+    /// for `set_tags`.
     pub async fn set_lock(
         &self,
         bucket: &Bucket,
@@ -253,9 +258,10 @@ impl Kv {
         }
     }
 
-    /// Copies without moving bytes, if source and target are in the same vshard (a copy onto itself always is). Otherwise
-    /// `None`, and the gateway copies the bytes. `Refused(NoSuchVersion)`: the source was deleted or replaced meanwhile. Look
-    /// at it again.
+    /// Copies without moving data if source and target are in the same shard, as they always are
+    /// for a copy onto itself. Otherwise returns `None`, and the gateway copies the data.
+    /// `Refused(NoSuchVersion)`: the source was deleted or replaced concurrently and must be read
+    /// again.
     pub async fn copy_within(
         &self,
         source: &Version,
@@ -302,7 +308,7 @@ impl Kv {
     }
 }
 
-/// How often a content is claimed again because the members changed meanwhile.
+/// Maximum attempts to claim content while the group's membership keeps changing.
 const MAX_CLAIMS: usize = 4;
 
 /// The content of a new version or part, as an entry carries it.
@@ -319,7 +325,7 @@ impl Claim {
         Ok(claim)
     }
 
-    /// For callers that still have to `check_inline`.
+    /// The caller must still call `check_inline`.
     pub(super) fn of(content: NewContent) -> Claim {
         match content {
             NewContent::Inline(payload) => Claim {
@@ -344,26 +350,27 @@ impl Claim {
     pub(super) fn check_inline(&self, kv: &Kv) -> Result<(), KvError> {
         match self.payload.len() > kv.inner.inline_bytes {
             true => {
-                let what = "more bytes inline than the limit".to_owned();
+                let what = "inline data exceeds the size limit".to_owned();
                 Err(Refusal::Unsupported(what).into())
             }
             false => Ok(()),
         }
     }
 
-    /// A value that was staged, also an empty one, whose stage is not needed.
+    /// The staged value, if any. Includes an empty value, whose stage is not needed.
     pub(super) fn staged(&self) -> Option<&crate::types::Staged> {
         self.staged.as_ref()
     }
 
-    /// The same chunks, on more members.
+    /// Replaces the staged value with the same chunks on more replicas.
     pub(super) fn replace(&mut self, staged: crate::types::Staged) {
         self.content = entry::staged(&staged);
         self.staged = Some(staged);
     }
 
-    /// Proposes the command that `make` builds from target and content, until it has a final answer. If members that lack the
-    /// chunks have joined meanwhile, sends them the chunks and claims again.
+    /// Proposes the command that `make` builds from the target and content until it has a final
+    /// result. If replicas without the chunks have joined in the meantime, sends them the chunks
+    /// and claims again.
     pub(super) async fn run(
         &mut self,
         plan: &mut Plan<'_>,
@@ -379,18 +386,19 @@ impl Claim {
                 return outcome.done();
             };
             let group = &plan.route.group;
-            // First this node must know the members that refused the claim.
+            // This node must first learn the membership that caused the claim to be rejected.
             Box::pin(group.query(read::members)).await?;
             let copies = std::mem::take(&mut staged.copies);
             staged.copies = Box::pin(replicate::complete(group, &staged.run, copies)).await?;
             self.content = entry::staged(staged);
         }
         Err(KvError::Unavailable(
-            "the members of the group change too fast".to_owned(),
+            "the Raft group's membership is changing too quickly".to_owned(),
         ))
     }
 
-    /// After the command: abandons the stage if it was not claimed. If the outcome is unknown, that is left to the sweeper.
+    /// Abandons the stage if the command did not claim it. If the outcome is unknown, the sweeper
+    /// handles it.
     pub(super) fn clean_up<T>(self, plan: &Plan<'_>, outcome: &Result<T, KvError>) {
         let Some(staged) = self.staged else {
             return;
@@ -399,7 +407,7 @@ impl Claim {
         let group = plan.route.group.clone();
         match outcome {
             Ok(_) if claimed => group.memory.forget(staged.stage),
-            // A final refusal ended the stage itself.
+            // A final rejection has already ended the stage.
             Err(KvError::Refused(_)) if claimed => group.memory.forget(staged.stage),
             Err(KvError::Unknown(_)) => {}
             _ => {
@@ -412,7 +420,7 @@ impl Claim {
 }
 
 pub(super) fn unexpected(done: &Done) -> KvError {
-    KvError::Unknown(format!("an answer of another kind: {done:?}"))
+    KvError::Unknown(format!("unexpected result type: {done:?}"))
 }
 
 #[cfg(feature = "planted")]

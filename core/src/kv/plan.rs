@@ -1,7 +1,7 @@
-//! Proposes a command on one key until it has a final answer, although bucket facts, the shard map and other transactions may
-//! stand in its way.
+//! Proposes a single-key command until it has a final result, retrying when bucket state, the shard
+//! map or another transaction blocks it.
 //!
-//! Always true: a `TryAgain` changed nothing, so the same command may be planned anew and proposed again.
+//! Always true: a `TryAgain` changed nothing, so the command can be replanned and proposed again.
 
 use bytes::Bytes;
 use minikv_proto::entry as wire;
@@ -18,20 +18,21 @@ use crate::types::{Bucket, KvError, Refusal};
 
 use std::time::Duration;
 
-/// How long a command may be planned anew before it fails.
+/// How long a command may be replanned before it fails.
 pub(super) const REPLAN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A write that keeps losing its room to another one lets it go first, for so long at most. A deal takes less.
+/// Maximum backoff for a write that keeps losing its quota share to another write. A quota
+/// allocation takes less time than this.
 const MAX_YIELD_MS: u64 = 60;
 
 /// How a command ended.
 pub(super) enum Outcome {
     Done(Done),
-    /// A part came after Complete was planned.
+    /// A part was uploaded after Complete was planned.
     PartsChanged,
-    /// The source of a copy is another version by now.
+    /// The copy's source has been replaced by another version.
     SourceChanged,
-    /// Too few of the present members hold the chunks.
+    /// Too few of the current replicas hold the chunks.
     StalePlacement,
 }
 
@@ -41,7 +42,7 @@ impl Outcome {
         match self {
             Outcome::Done(done) => Ok(done),
             Outcome::PartsChanged | Outcome::SourceChanged | Outcome::StalePlacement => Err(
-                KvError::Unavailable("the state changed meanwhile".to_owned()),
+                KvError::Unavailable("the state changed concurrently".to_owned()),
             ),
         }
     }
@@ -54,7 +55,7 @@ pub(super) struct Plan<'a> {
     pub key: &'a Bytes,
     pub route: Route,
     deadline: Instant,
-    /// How often it lacked room under a limit.
+    /// How many times the quota share was too small for it.
     lacked_room: u32,
 }
 
@@ -77,7 +78,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Proposes the command that `make` builds from the target, until it has a final answer.
+    /// Proposes the command that `make` builds from the target until it has a final result.
     pub(super) async fn run(
         &mut self,
         kind: WriteKind,
@@ -93,7 +94,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// `None`: what was in the way is gone, so plan anew.
+    /// `None`: the obstacle has been cleared, so the caller should replan.
     pub(super) async fn outcome_of(&mut self, answer: Answer) -> Result<Option<Outcome>, KvError> {
         match answer {
             Answer::Done(done) => return Ok(Some(Outcome::Done(done))),
@@ -135,8 +136,9 @@ impl<'a> Plan<'a> {
             TryAgain::StalePlacement => return Ok(Some(Outcome::StalePlacement)),
             TryAgain::NeedsAllowance(account, needs) => {
                 self.lacked_room += 1;
-                // Once for the bucket, and once for its tenant. After that another write takes the room of one while this one finds some
-                // of the other, and both could go on like that for ever.
+                // Allow one shortfall for the bucket and one for its tenant. More than that means
+                // another write takes one quota's share while this one obtains the other's, and the
+                // two could livelock.
                 if self.lacked_room > 2 {
                     clock::sleep(Duration::from_millis(1 + random::below(MAX_YIELD_MS))).await;
                 }
@@ -155,12 +157,12 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// The error of a command that was planned anew for too long.
+/// The error for a command that exceeded its replanning timeout.
 pub(super) fn still_in_the_way(again: TryAgain) -> KvError {
     match again {
         TryAgain::NeedsAllowance(..) => {
-            KvError::SlowDown("other writes took the last room of a quota".to_owned())
+            KvError::SlowDown("concurrent writes used up the remaining quota".to_owned())
         }
-        again => KvError::Unavailable(format!("still in the way: {again:?}")),
+        again => KvError::Unavailable(format!("the request is still blocked after retrying: {again:?}")),
     }
 }

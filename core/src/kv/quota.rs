@@ -1,4 +1,4 @@
-//! Limits and usage, and whether a write has room before its body is read.
+//! Quota limits and usage, and the quota check before a write's body is read.
 
 use std::collections::BTreeMap;
 
@@ -14,19 +14,20 @@ use crate::types::{
     Versioning,
 };
 
-/// What one group says.
+/// The usage reported by one group.
 type UsageOf<Id> = Result<Vec<(Id, row::Usage)>, EngineError>;
 
 impl Kv {
-    /// Replaces the limit of a bucket or tenant, and returns it. One on bytes alone brings one on objects. From then on nothing is
-    /// written that it does not allow; what is there stays. `Refused(NoSuchBucket | NoSuchTenant)`.
+    /// Replaces the limit of a bucket or tenant and returns it. A limit on bytes alone implies a
+    /// limit on objects. Later writes that exceed it are rejected; existing data is kept. Fails
+    /// with `Refused(NoSuchBucket | NoSuchTenant)`.
     pub async fn set_limit(&self, account: AccountId, limit: Limit) -> Result<Limit, KvError> {
         let limit = limit.with_objects();
         self.router().set_limit(account, limit).await?;
         Ok(limit)
     }
 
-    /// What all tenants use, and their limits, by name; without their buckets.
+    /// Usage and limits of all tenants, sorted by tenant name. Does not include their buckets.
     pub async fn usage_of_tenants(&self) -> Result<Vec<TenantUsage>, KvError> {
         let directory = self.router().directory()?;
         let look = |view: &dyn View| Ok((read::tenants(view)?, read::deals(view)?));
@@ -49,7 +50,7 @@ impl Kv {
         Ok(all)
     }
 
-    /// What all tenants and their buckets use, and their limits, by name.
+    /// Usage and limits of all tenants and their buckets, in name order.
     pub async fn usage_of_all(&self) -> Result<Vec<TenantUsage>, KvError> {
         let mut all = self.usage_of_tenants().await?;
         let directory = self.router().directory()?;
@@ -60,7 +61,7 @@ impl Kv {
         let (buckets, deals) = directory.query(look).await?;
         let used = self.sum_up(read::usages).await?;
         for bucket in buckets {
-            // A tenant that is as new as its bucket comes with the next look.
+            // A tenant created since the first read appears in the next call.
             if let Some(tenant) = all.iter_mut().find(|tenant| tenant.id == bucket.tenant) {
                 tenant.buckets.push(BucketUsage {
                     id: bucket.id,
@@ -73,7 +74,7 @@ impl Kv {
         Ok(all)
     }
 
-    /// Adds up what the groups say.
+    /// Sums the usage reported by all groups.
     async fn sum_up<Id: Ord>(
         &self,
         look: fn(&dyn View) -> UsageOf<Id>,
@@ -87,8 +88,8 @@ impl Kv {
         Ok(sums)
     }
 
-    /// Refuses a write that has no room, before its body is read: `Refused(QuotaExceeded)`. Nothing is reserved, so the write itself may
-    /// still be refused.
+    /// Rejects an over-quota write with `Refused(QuotaExceeded)` before its body is read. Nothing
+    /// is reserved, so the write itself may still be rejected.
     pub async fn check_room(
         &self,
         bucket: &Bucket,
@@ -100,7 +101,8 @@ impl Kv {
             AccountId::Tenant(bucket.tenant),
         ];
         let group = self.router().route(bucket.id, key)?.group;
-        // Without a copy here, the look costs a question to another node. Only writes under a limit pay for it.
+        // Without a local replica, the check costs a request to another node. Only writes under a
+        // quota pay that cost.
         let waiting = &self.router().waiting;
         if group.is_remote() && !accounts.iter().any(|account| waiting.knows(*account)) {
             return Ok(());
@@ -134,7 +136,8 @@ impl Kv {
         .await
     }
 
-    /// A small write takes only what it needs more than the object that it replaces. A large one is stored beside it at first.
+    /// A small write is charged only for its growth over the object it replaces. A large one is
+    /// initially stored alongside that object.
     async fn more_than_there_is(
         &self,
         bucket: &Bucket,

@@ -1,4 +1,4 @@
-//! Times to live: keys that are gone unless somebody renews them, as locks and sessions are.
+//! TTLs: keys that expire unless they are renewed, such as locks and sessions.
 
 use std::time::Duration;
 
@@ -16,14 +16,14 @@ use crate::state::timer::ttl_to_wire;
 use crate::types::{Bucket, Conditions, KvError, NewVersion, Revision, Written};
 
 impl Kv {
-    /// The key is deleted when this time has passed, unless it is renewed or written before. `None`: it stays for ever. The newest
-    /// version stays the same one, with its revision and its time.
+    /// Sets the key to be deleted after `ttl` unless it is renewed or written first. `None`: it
+    /// never expires. The latest version keeps its identity, revision and timestamp.
     ///
-    /// A key is never gone before its time has passed since the renewal was sent, and a fraction of a second later if its group keeps its
-    /// leader.
+    /// A key never expires earlier than `ttl` after the renewal was sent. If its group keeps its
+    /// leader, it expires a fraction of a second after that.
     ///
-    /// `revision`: renews only this one. `Refused(PreconditionFailed)`: another version is there, which `head` tells;
-    /// `NoSuchKey`: none is.
+    /// `revision`: renew only this revision. `Refused(PreconditionFailed)`: the key has another
+    /// version, which `head` returns; `NoSuchKey`: the key does not exist.
     pub async fn renew(
         &self,
         bucket: &Bucket,
@@ -35,7 +35,8 @@ impl Kv {
         self.router().require_version(TIMERS).await?;
         let conditions = entry::conditions(&conditions);
         let mut plan = Plan::new(self, bucket, &key)?;
-        // On a full disk, too: nobody is to lose a lock because somebody else has written much.
+        // Allowed on a full disk: a client must not lose a lock because another client filled the
+        // disk.
         let outcome = plan.run(WriteKind::Releasing, &[], |target| {
             Body::Renew(wire::Renew {
                 target: Some(target),
@@ -50,7 +51,7 @@ impl Kv {
         }
     }
 
-    /// Refuses a time to live that not every node of the cluster understands.
+    /// Rejects a TTL unless every node in the cluster supports TTLs.
     pub(super) async fn may_have_ttl(&self, new: &NewVersion) -> Result<(), KvError> {
         match new.ttl {
             None => Ok(()),

@@ -1,4 +1,4 @@
-//! Takes a large body under an open stage.
+//! Receives a large body into an open stage.
 
 use std::sync::Arc;
 
@@ -14,12 +14,13 @@ use crate::state::answer::Done;
 use crate::state::entry::{self, Body};
 use crate::types::{Bucket, Conditions, KvError, NewContent, Refusal, Staged, UploadId};
 
-/// Reserved at first for a body without a declared length. More follows as it grows.
+/// The initial reservation for a body without a declared length. It is extended as the body grows.
 const FIRST_RESERVE: u64 = 4 << 20;
 
 impl Kv {
-    /// Opens a stage for a large body. Objects above `inline_limit` need one. `declared`: the length, if known. The conditions
-    /// are checked for an early 412; `put` decides.
+    /// Opens a stage for a large body. Objects larger than `inline_limit` need one. `declared` is
+    /// the length, if known. The conditions are checked here only to return 412 early; `put` makes
+    /// the final decision.
     pub async fn open_stage(
         &self,
         bucket: &Bucket,
@@ -52,7 +53,7 @@ impl Kv {
             .await
     }
 
-    /// Gives up a body that was staged, and that nobody will claim.
+    /// Abandons a staged body that will not be claimed.
     pub async fn abandon(&self, content: NewContent) {
         let NewContent::Staged(staged) = content else {
             return;
@@ -63,7 +64,7 @@ impl Kv {
         }
     }
 
-    /// Content of up to this many bytes may travel inline.
+    /// The maximum size of inline content, in bytes.
     pub fn inline_limit(&self) -> usize {
         self.inner.inline_bytes
     }
@@ -118,7 +119,8 @@ impl Kv {
     }
 }
 
-/// Takes the body of a stage in pieces of any size, and cuts it into chunks of up to 4 MiB and frames of up to 1 MiB.
+/// Accepts a staged body in pieces of any size and splits it into chunks of up to 4 MiB and frames
+/// of up to 1 MiB.
 ///
 /// If it is dropped without `finish`, the stage is abandoned soon.
 pub struct StageWriter {
@@ -131,17 +133,18 @@ impl StageWriter {
         self.stager.frame_len()
     }
 
-    /// Waits while too many bytes are on their way to the disk.
+    /// Waits while too many bytes are in flight to the disk.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), KvError> {
         self.stager.write(bytes).await
     }
 
-    /// Call this when bytes came from the client, but not yet enough to write. It keeps a slow stage from being abandoned.
+    /// Call this when the client has sent data, but not yet enough to write. It keeps a slow stage
+    /// from being abandoned.
     pub fn touch(&self) {
         self.stager.touch();
     }
 
-    /// Bytes taken so far.
+    /// Bytes accepted so far.
     pub fn len(&self) -> u64 {
         self.stager.taken()
     }
@@ -155,7 +158,7 @@ impl StageWriter {
         self.stager.finish().await
     }
 
-    /// The body failed: ends the stage at once.
+    /// Ends the stage immediately after the body has failed.
     pub async fn abandon(self) {
         self.stager.abandon().await;
     }

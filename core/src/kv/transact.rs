@@ -1,10 +1,11 @@
-//! Checks and writes on any keys that are committed together or not at all.
+//! Atomic transactions: checks and writes on any keys, committed together or not at all.
 //!
 //! Always true:
-//! * the first attempt goes by the facts that its caller read; each further one reads the facts of each bucket once;
-//! * a value that was staged is claimed by the commit, or its stage ends soon after the refusal.
+//! * the first attempt uses the bucket state that the caller read; each retry reads every bucket's
+//!   state once;
+//! * a staged value is either claimed by the commit, or its stage ends soon after the rejection.
 //!
-//! Elsewhere: two-phase commit over several groups (`txn::driver`).
+//! Elsewhere: two-phase commit across groups (`txn::driver`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,26 +32,28 @@ use crate::types::{
     Bucket, Change, Check, KvError, Must, NewVersion, Refusal, TransactWrite, Written,
 };
 
-/// Bytes of all values that one transaction carries in its entries. Larger ones are staged before.
+/// Maximum total size of the values that a transaction carries inline in its entries. Larger values
+/// are staged first.
 pub const MAX_INLINE_TOGETHER: usize = 768 << 10;
-/// How often a stage is looked at whose transaction was refused. The pauses double: 20 seconds together.
+/// How many times to poll the stage of a rejected transaction. The delay doubles each time, for 20
+/// seconds in total.
 const MAX_LOOKS_AT_A_STAGE: u32 = 12;
 
-/// The checks and writes of each group, by their number in the request.
+/// Each group's checks and writes, as indexes into the request.
 #[derive(Default)]
 struct ByGroup {
     checks: BTreeMap<GroupId, Vec<usize>>,
     writes: BTreeMap<GroupId, Vec<usize>>,
 }
 
-/// A transaction while it is planned, perhaps several times.
+/// A transaction that is being planned, possibly several times.
 struct Planner<'a> {
     kv: &'a Kv,
     checks: &'a [Check],
     writes: Vec<Write>,
-    /// Of the buckets, as last read.
+    /// The state of each bucket, as last read.
     facts: Mutex<BTreeMap<BucketId, Bucket>>,
-    /// Buckets and members may have changed since they were last looked at.
+    /// Buckets and membership may have changed since they were last read.
     is_replanned: AtomicBool,
 }
 
@@ -62,11 +65,13 @@ struct Write {
 }
 
 impl Kv {
-    /// Applies all writes if all checks hold, and otherwise none. Answers in the order of the writes, with `None` for a delete
-    /// that made no delete marker. Over several groups it is a two-phase commit.
+    /// Applies all writes if all checks pass, and none otherwise. Returns one result per write, in
+    /// the same order, with `None` for a delete that created no delete marker. Uses two-phase
+    /// commit across groups.
     ///
-    /// `Refused(CheckFailed)` names the check. `Refused(Unsupported)`: more inline than `inline_limit` for a value or than
-    /// `MAX_INLINE_TOGETHER` for all, or more than an entry holds.
+    /// `Refused(CheckFailed)` identifies the failed check. `Refused(Unsupported)`: inline data
+    /// exceeds `inline_limit` for one value or `MAX_INLINE_TOGETHER` in total, or the transaction
+    /// does not fit in an entry.
     pub async fn transact(
         &self,
         checks: Vec<Check>,
@@ -180,7 +185,7 @@ impl Planner<'_> {
         Ok(self.kv.router().route(bucket, key)?.group)
     }
 
-    /// Each group's part, by the facts as they are now.
+    /// Each group's part of the transaction, based on the current bucket state.
     async fn parts(&self) -> Result<Parts, KvError> {
         if self.is_replanned.swap(true, Ordering::Relaxed) {
             self.read_facts().await?;
@@ -204,7 +209,7 @@ impl Planner<'_> {
                     let etags = vec![etag.clone()];
                     conditions.if_match = Some(wire::EtagList { etags });
                 }
-                // An id that was never given out belongs to no version: sequence 0 is never used.
+                // An ID that was never issued matches no version: sequence 0 is never used.
                 Must::HaveVersion(id) => seq = Some(id.open(vshard).unwrap_or(0)),
             }
             let part = &mut parts.entry(group).or_default().part;
@@ -240,7 +245,8 @@ impl Planner<'_> {
         Ok((route.group.id, route.target(facts, key)))
     }
 
-    /// Reads the facts of each bucket anew. Whoever may not write to one any more since it changed is refused.
+    /// Rereads each bucket's state. Rejects the transaction if a change has removed the caller's
+    /// permission to write.
     async fn read_facts(&self) -> Result<(), KvError> {
         let known: Vec<(BucketId, u64)> = {
             let facts = self.facts.lock();
@@ -261,7 +267,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Sends staged values to members that have joined since they were staged.
+    /// Sends staged values to replicas that have joined since the values were staged.
     async fn complete_copies(&self) -> Result<(), KvError> {
         let mut asked = BTreeSet::new();
         for (write, claim) in self.claims() {
@@ -271,7 +277,7 @@ impl Planner<'_> {
             };
             let group = self.group(write.bucket, &write.key)?;
             if asked.insert(group.id) {
-                // First this node must know the members that refused the claim.
+                // This node must first learn the membership that caused the claim to be rejected.
                 group.query(read::members).await?;
             }
             let copies = std::mem::take(&mut staged.copies);
@@ -288,7 +294,7 @@ impl Planner<'_> {
         loop {
             let mut parts = self.parts().await?;
             let Some(part) = parts.remove(&group).filter(|_| parts.is_empty()) else {
-                let moved = "keys moved to another group meanwhile".to_owned();
+                let moved = "keys moved to another Raft group during the transaction".to_owned();
                 return Err(KvError::Unavailable(moved).into());
             };
             let kind = part.kind();
@@ -313,7 +319,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Ends the stages of values that were not committed. If the outcome is unknown, that is left to the sweeper.
+    /// Ends the stages of values that were not committed. If the outcome is unknown, the sweeper
+    /// handles them.
     fn clean_up<T>(&self, outcome: &Result<T, KvError>) {
         if matches!(outcome, Err(KvError::Unknown(_))) {
             return;
@@ -345,16 +352,17 @@ fn content_in(claim: &Claim, part: &mut Part) -> Option<wire::NewContent> {
     Some(content)
 }
 
-/// Abandons a stage that was not claimed. A group that has prepared the transaction holds it until it hears of the abort.
+/// Abandons an unclaimed stage. A group that has prepared the transaction holds the stage until it
+/// learns of the abort.
 async fn abandon_once_free(group: Arc<Group>, vshard: VShard, stage: StageId) {
     for look in 0..MAX_LOOKS_AT_A_STAGE {
         match group.query(|view| read::stage(view, vshard, stage)).await {
             Ok(Some(open)) if open.held => clock::sleep(RECORD_POLL_INTERVAL * (1 << look)).await,
             Ok(Some(_)) => return abandon(&group, vshard, stage).await,
-            // The refusal ended it.
+            // The rejection has already ended it.
             Ok(None) => return group.memory.forget(stage),
             Err(error) => {
-                tracing::debug!(%error, "the stage of a refused transaction is left to the sweeper");
+                tracing::debug!(%error, "leaving the stage of a rejected transaction to the sweeper");
                 return;
             }
         }

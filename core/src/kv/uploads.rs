@@ -36,7 +36,8 @@ fn ranges(numbers: &[u32]) -> Vec<row::PartRange> {
 }
 
 impl Kv {
-    /// `lock`: for the version that Complete makes. `Refused(NoLock)`: the bucket has no object lock.
+    /// `lock` applies to the version that Complete creates. `Refused(NoLock)`: the bucket has no
+    /// object lock.
     pub async fn create_upload(
         &self,
         bucket: &Bucket,
@@ -57,11 +58,11 @@ impl Kv {
             other => return Err(unexpected(&other)),
         };
         let upload = self.upload(bucket, &key, id).await?;
-        // Somebody else may have guessed the id and ended the upload already.
+        // Another client may have guessed the ID and already ended the upload.
         upload.ok_or_else(|| Refusal::NoSuchUpload.into())
     }
 
-    /// An open upload with its metadata. `None`: completed, aborted, or there was none.
+    /// An open upload with its metadata. `None`: it was completed or aborted, or never existed.
     pub async fn upload(
         &self,
         bucket: &Bucket,
@@ -123,7 +124,8 @@ impl Kv {
         }
     }
 
-    /// At most `max` parts with numbers above `after`, and the counter of the upload at that moment. `Refused(NoSuchUpload)`.
+    /// Up to `max` parts numbered above `after`, and the upload's counter at that time. Fails with
+    /// `Refused(NoSuchUpload)`.
     pub async fn parts(
         &self,
         bucket: &Bucket,
@@ -145,8 +147,9 @@ impl Kv {
         parts.await?.ok_or_else(|| Refusal::NoSuchUpload.into())
     }
 
-    /// Makes the listed parts an object. `parts` is ascending; `counter` comes from the `parts()` that the list was checked
-    /// against. Repeatable: an upload that was completed before gives the same answer again, whatever the counter.
+    /// Assembles the listed parts into an object. `parts` is ascending; `counter` comes from the
+    /// `parts()` call that the list was checked against. Idempotent: an upload that is already
+    /// complete returns the same result, regardless of the counter.
     #[allow(clippy::too_many_arguments)]
     pub async fn complete_upload(
         &self,
@@ -184,8 +187,9 @@ impl Kv {
         }
     }
 
-    /// Whether an upload had this id and has ended. No row is kept for it: the id itself holds the entry that created the upload,
-    /// and check bits. `false`: the id was invented, or its upload is open (under another key than the caller thought).
+    /// Whether an upload with this ID existed and has ended. No row records this: the ID itself
+    /// encodes the entry that created the upload, plus check bits. `false`: the ID was never
+    /// issued, or the upload is open under a different key than the caller expected.
     pub async fn has_upload_ended(&self, upload: UploadId) -> Result<bool, KvError> {
         let groups = self.router().data_groups()?;
         if !groups.iter().any(|group| Some(group.id) == upload.group()) {
@@ -202,7 +206,7 @@ impl Kv {
         Ok(true)
     }
 
-    /// `Refused(NoSuchUpload)`: there is none, or it was completed.
+    /// `Refused(NoSuchUpload)`: the upload does not exist or was completed.
     pub async fn abort_upload(
         &self,
         bucket: &Bucket,

@@ -1,18 +1,20 @@
-//! A node whose disk is stalled or nearly full, or whose clock is wrong, gives its leaderships to other nodes.
+//! Transfers leadership to other nodes when this node's disk is stalled or nearly full, or its
+//! clock is wrong.
 //!
 //! ```text
-//!   an fsync is older than 2 s ──> ask the voter with most of the log to lead ──> still the leader: send no heartbeats
-//!     ──> do not campaign ──> fsyncs return: as before
-//!   the disk is nearly full ─────> ask the voters until one leads: its disk may have room. Not again before this one had room
-//!   the clock is wrong ──────────> ask the voters whose clocks are right ──> do not campaign, unless nobody else leads
-//!   nobody took over, whatever the reason was ──> ask the voter with most of the log again (`raft::transfer`)
+//!   an fsync is pending for 2 s ──> ask the voter with the longest log to lead ──> still leader: stop heartbeats
+//!     ──> do not campaign ──> fsyncs complete: back to normal
+//!   the disk is nearly full ──────> try each voter until one leads; not repeated until this disk has had free space
+//!   the clock is wrong ───────────> try the voters with correct clocks ──> do not campaign unless there is no leader
+//!   no node took over, in any case ──> retry the voter with the longest log (`raft::transfer`)
 //! ```
-//! A leader whose fsync hangs still sends heartbeats, and its followers commit what it proposes. But it applies nothing and
-//! answers nobody until the disk returns.
+//! A leader with a stalled fsync still sends heartbeats, and its followers commit its proposals.
+//! But it applies nothing and responds to no client until the disk recovers.
 //!
-//! Always true: this only asks, or stops heartbeats. An election decides who leads.
+//! Always true: this module only requests transfers or stops heartbeats. An election decides the
+//! leader.
 //!
-//! Elsewhere: when a clock is wrong, and what that means for entries (`group::clocks`).
+//! Elsewhere: when a clock counts as wrong, and how that affects entries (`group::clocks`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,30 +28,33 @@ use crate::ids::{GroupId, NodeId};
 use crate::raft::handle::RaftHandle;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// For the other node to win an election, before this one stops its heartbeats.
+/// Time allowed for the other node to win an election before this one stops its heartbeats.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(600);
 
-/// A node whose disk has been full for so long leads on if nobody else does.
+/// After its disk has been full for this long, a node keeps leading if no other node does.
 const GIVES_UP_AFTER: Duration = Duration::from_secs(5);
-/// Clocks that are all set at the same moment look wrong to each other until the nodes have asked again.
+/// Clocks that are all adjusted at the same time appear wrong to each other until the nodes poll
+/// again.
 const CLOCK_WRONG_FOR: Duration = Duration::from_secs(10);
-/// Before the voters are asked again to take over from a wrong clock.
+/// Delay before a node with a wrong clock retries the transfer.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
-/// Without any leader for so long, one with a wrong clock is better: it knows the right time from the others.
+/// After this long without a leader, a leader with a wrong clock is preferable: it gets the correct
+/// time from the others.
 const NOBODY_LEADS_FOR: Duration = Duration::from_secs(5);
 
-/// Why another node was asked to lead a group.
+/// Why a leadership transfer was requested for a group.
 #[derive(Clone, Copy)]
 enum Asked {
-    /// The disk has been stalled since then.
+    /// The disk has been stalled since this time.
     DiskStalled(Instant),
-    /// The disk is nearly full, and this node does not lead any more or found nobody else.
+    /// The disk is nearly full, and this node no longer leads or found no successor.
     DiskFull,
-    /// The clock is wrong, and the voters were asked then. `None`: this node did not lead.
+    /// The clock is wrong, and a transfer was requested at this time. `None`: this node was not the
+    /// leader.
     ClockWrong(Option<Instant>),
 }
 
-/// Watches disk and clock for all groups of a node. Runs until dropped.
+/// Monitors the disk and the clock for all of a node's groups. Runs until dropped.
 pub(crate) async fn run(groups: Arc<Registry>, cluster_cache: Arc<ClusterCache>, this: NodeId) {
     let mut asked: BTreeMap<GroupId, Asked> = BTreeMap::new();
     let mut wrong_since = None;
@@ -75,14 +80,14 @@ fn wrong_clocks(
 ) -> Option<BTreeSet<NodeId>> {
     let Some(error) = cluster_cache.clock_error(clock::wall_ms()) else {
         if wrong_since.take().is_some() {
-            tracing::info!("this node's clock agrees with those of the others again");
+            tracing::info!("this node's clock is back in sync with the other nodes");
         }
         return None;
     };
     let since = *wrong_since.get_or_insert_with(|| {
         tracing::warn!(
             ahead_ms = error,
-            "this node's clock is more than a minute off those of the others; nothing expires here, and others lead, until NTP has set it"
+            "this node's clock differs from the other nodes by more than a minute; it will not expire data and will give up leadership until NTP corrects it"
         );
         clock::now()
     });
@@ -98,7 +103,7 @@ async fn check(
 ) -> Option<Asked> {
     let raft = group.raft()?;
     if let Some(to) = raft.overdue_transfer() {
-        tracing::debug!(group = %group.id, to = to.0, "nobody has taken over: asks again");
+        tracing::debug!(group = %group.id, to = to.0, "no node has taken over leadership; retrying the transfer");
         ask(group, &raft, to).await;
     }
     let leads = raft.status().leads;
@@ -108,7 +113,7 @@ async fn check(
             _ => {
                 raft.set_may_lead(false, true);
                 if leads && let Some(to) = raft.transfer_target() {
-                    tracing::warn!(group = %group.id, to = to.0, "the disk hangs: another one is to lead");
+                    tracing::warn!(group = %group.id, to = to.0, "the disk is stalled; transferring leadership to another node");
                     ask(group, &raft, to).await;
                 }
                 clock::now()
@@ -132,7 +137,7 @@ async fn check(
             return Some(Asked::ClockWrong(before));
         }
         let others = other_voters(group, &raft, wrong_clocks);
-        tracing::warn!(group = %group.id, ?others, "the clock is wrong: another node is to lead");
+        tracing::warn!(group = %group.id, ?others, "the clock is wrong; transferring leadership to another node");
         raft.transfer_leadership(&others, TRANSFER_TIMEOUT).await;
         return Some(Asked::ClockWrong(Some(clock::now())));
     }
@@ -147,7 +152,7 @@ async fn check(
     let is_tried = matches!(asked, Some(Asked::DiskFull));
     if leads && !is_tried && full_for < GIVES_UP_AFTER {
         let others = other_voters(group, &raft, &BTreeSet::new());
-        tracing::warn!(group = %group.id, ?others, "the disk is nearly full: another node is to lead");
+        tracing::warn!(group = %group.id, ?others, "the disk is nearly full; transferring leadership to another node");
         if !raft.transfer_leadership(&others, TRANSFER_TIMEOUT).await {
             return None;
         }
@@ -155,14 +160,14 @@ async fn check(
     Some(Asked::DiskFull)
 }
 
-/// With a timeout: openraft may not answer while the disk hangs.
+/// Uses a timeout, because openraft may not respond while the disk is stalled.
 async fn ask(group: &Group, raft: &RaftHandle, to: NodeId) {
     if let Ok(Err(error)) = clock::timeout(CHECK_INTERVAL, raft.request_transfer(to)).await {
         tracing::debug!(group = %group.id, %error, "leadership was not transferred");
     }
 }
 
-/// The voters besides this node and these.
+/// All voters except this node and those in `besides`.
 fn other_voters(group: &Group, raft: &RaftHandle, besides: &BTreeSet<NodeId>) -> BTreeSet<u64> {
     let voters = raft.voters().into_iter().flatten();
     let others = voters.filter(|node| *node != group.replica.node && !besides.contains(node));

@@ -1,20 +1,22 @@
-//! Expiring objects and uploads by the lifecycle rules of their buckets.
+//! Expires objects and uploads according to their buckets' lifecycle rules.
 //!
 //! ```text
 //!   every round: buckets with rules (group 0) ──> not walked today, or changed since? ──> a page of versions or uploads
 //!                                                                                 ^              │ those that are due
 //!                                                                                 └── pause <────┴─ one entry for each
 //! ```
-//! Objects expire at the beginning of a day. So a bucket is walked once a day, and again if its facts changed.
+//! Objects expire at the start of a day, so a bucket is walked once a day, and again if its state
+//! changes.
 //!
 //! Always true:
-//! * nothing is decided here: an entry names the version that was seen, and apply ignores it if there is another one by then;
-//! * every entry is idempotent, so a walk may be cut short or repeated by a crash or a new leader;
-//! * a walk takes a tenth of one core at most: it pauses in proportion to its work;
-//! * what is refused is tried again the next day, what is only blocked in the next round;
-//! * while rows of the group are damaged, or this node's clock is wrong, nothing expires.
+//! * nothing is decided here: an entry names the version that was seen, and apply ignores it if
+//!   that version has been replaced;
+//! * every entry is idempotent, so a crash or a new leader can safely interrupt or repeat a walk;
+//! * a walk uses at most 10% of one core, by pausing in proportion to its work;
+//! * a rejected expiration is retried the next day, and a blocked one in the next round;
+//! * nothing expires while the group has damaged rows or this node's clock is wrong.
 //!
-//! Elsewhere: what the rules mean (`types::lifecycle`, implemented by the gateway).
+//! Elsewhere: the meaning of the rules (`types::lifecycle`, implemented by the gateway).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,20 +43,20 @@ use crate::types::{Bucket, KvError, Refusal};
 const PAGE: usize = 500;
 /// Entries that are proposed together: one fsync for all.
 const BATCH: usize = 32;
-/// A walk pauses so many times as long as it has worked: it takes a tenth of a core at most.
+/// A walk pauses for this multiple of its working time, which limits it to 10% of a core.
 const PAUSE_FACTOR: u32 = 9;
-/// It pauses after so much work.
+/// Working time between pauses.
 const WORK_BEFORE_PAUSE: Duration = Duration::from_millis(2);
-/// Work for a page, besides the time to read it.
+/// Work charged per page, in addition to the time spent reading it.
 const PAGE_COST: Duration = Duration::from_micros(20);
-/// Work for an entry. Most of the time until its answer is spent waiting for the disk.
+/// Work charged per entry. Most of an entry's latency is spent waiting for the disk.
 const ENTRY_COST: Duration = Duration::from_micros(100);
-/// Rounds in a day, if their interval lies within these bounds.
+/// Rounds per day, provided that their interval is within the bounds below.
 const ROUNDS_A_DAY: u32 = 8;
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Walks through buckets. See the head of this file.
+/// Walks through buckets. See the module documentation.
 pub(crate) struct Walker {
     lifecycle: Arc<dyn Lifecycle>,
     walked: Mutex<BTreeMap<(GroupId, BucketId), Walked>>,
@@ -64,9 +66,9 @@ pub(crate) struct Walker {
 /// A finished walk of one bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Walked {
-    /// On which it began.
+    /// The day on which the walk started.
     day: u64,
-    /// Of the bucket's facts.
+    /// The epoch of the bucket's state.
     epoch: u64,
 }
 
@@ -77,7 +79,7 @@ enum Ended {
     Whole,
     /// Something was blocked, for instance by a transaction.
     Waiting,
-    /// The bucket has changed, or the group does not know its newest facts yet: the plan is out of date.
+    /// The plan is stale: the bucket has changed, or the group does not have its latest state yet.
     Stale,
 }
 
@@ -109,7 +111,7 @@ impl Walker {
         }
     }
 
-    /// Between two rounds.
+    /// The time between rounds.
     pub(crate) fn interval(&self) -> Duration {
         (self.lifecycle.day() / ROUNDS_A_DAY).clamp(MIN_INTERVAL, MAX_INTERVAL)
     }
@@ -347,7 +349,7 @@ impl Walker {
             Answer::Refused(Refusal::NoSuchBucket) => return Ended::Stale,
             Answer::Refused(refusal) => {
                 counts.overtaken += 1;
-                tracing::warn!(%refusal, "something that is due did not expire");
+                tracing::warn!(%refusal, "a lifecycle expiration was rejected");
             }
             Answer::TryAgain(
                 TryAgain::StaleEpoch(_) | TryAgain::FactsBehind(_) | TryAgain::Moved(_),

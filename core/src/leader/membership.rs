@@ -1,4 +1,4 @@
-//! Which step comes next in a change of a group's members. Plain code, without clock or network.
+//! Decides the next step of a group's membership change. Pure code, with no clock or network.
 //!
 //! ```text
 //!   rows       Learner(D) ─────────────────────── Admit(D, retire A) ─────────────────────── Retired(A)
@@ -6,26 +6,28 @@
 //!   node D                  gets log or snapshot, fetches chunks, confirms that it has everything
 //! ```
 //! Always true:
-//! * each step is decided from what is there now, so a new leader goes on where the last one stopped;
-//! * openraft's membership follows the group's rows: it changes after `Admit`, and `Retired` is proposed when a majority of
-//!   the new members has committed the change;
-//! * `Retired` and `CancelAdmit` carry the term of the leader that saw openraft's membership, and are ignored in a later
-//!   term: they may have been on their way while another leader went on;
-//! * a group of one node gets both other members at once. It never stays at two;
-//! * a leader that is to leave transfers its leadership before.
+//! * each step is decided from the current state, so a new leader resumes where the previous one
+//!   stopped;
+//! * openraft's membership follows the group's rows: it changes after `Admit`, and `Retired` is
+//!   proposed once a majority of the new members has committed the change;
+//! * `Retired` and `CancelAdmit` carry the term of the leader that observed openraft's membership,
+//!   and are ignored in a later term, because another leader may have continued the change while
+//!   they were in flight;
+//! * a single-node group gains both other members at once. It never settles at two;
+//! * a leader that is being removed transfers its leadership first.
 //!
-//! Elsewhere: where a group should lie (`shard::planner`), what the entries do (`state::placement`), who takes the steps
-//! (`membership_driver`).
+//! Elsewhere: which nodes should host a group (`shard::planner`), the effect of the entries
+//! (`state::placement`), executing the steps (`membership_driver`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use minikv_proto::row::{self, MemberRole};
 
-/// What a leader knows of its group when it decides.
+/// The leader's view of its group when it decides on a step.
 #[derive(Clone, Debug)]
 pub(crate) struct Observed {
     pub this: u64,
-    /// By the group's rows.
+    /// According to the group's rows.
     pub members: Vec<row::Member>,
     /// openraft's voters: two sets during a joint membership change.
     pub voters: Vec<BTreeSet<u64>>,
@@ -33,16 +35,17 @@ pub(crate) struct Observed {
     pub learners: BTreeSet<u64>,
     /// Whether openraft's membership is committed.
     pub is_committed: bool,
-    /// The nodes on which the group should lie. `None`: not known.
+    /// The nodes that should host the group. `None`: unknown.
     pub wanted: Option<BTreeSet<u64>>,
-    /// Learners that have everything, up to this entry.
+    /// Learners that are fully caught up, with the entry index that each confirmed.
     pub confirmed: BTreeMap<u64, u64>,
-    /// Number of the last step for each learner, successful or not. None: there was no step for it.
+    /// The number of each learner's last step, successful or not. Absent if it has had no step.
     pub turns: BTreeMap<u64, u64>,
 }
 
 impl Observed {
-    /// Of these, the one whose last step was longest ago: a learner that is dead or far behind delays no other.
+    /// The node whose last step is oldest, so that a dead or lagging learner does not delay the
+    /// others.
     fn first<'a>(&self, nodes: impl Iterator<Item = &'a u64>) -> Option<u64> {
         let turn = |node: &u64| self.turns.get(node).copied().unwrap_or_default();
         nodes.copied().min_by_key(|node| (turn(node), *node))
@@ -51,15 +54,16 @@ impl Observed {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
-    /// Nothing to do, or openraft is at work.
+    /// Nothing to do, or openraft is still working.
     Rest,
-    /// The group's rows name this node as a learner: it gets everything that is claimed from now on.
+    /// Record this node as a learner in the group's rows, so that it receives everything claimed
+    /// from now on.
     Learner(u64),
     /// openraft sends the log to this learner.
     AddLearner(u64),
-    /// This learner is asked whether it has everything.
+    /// Ask this learner whether it is fully caught up.
     Confirm(u64),
-    /// This learner becomes a member, and `retire` (0: none) is going to leave.
+    /// Promote this learner to member, and mark `retire` (0: none) as leaving.
     Admit {
         node: u64,
         retire: u64,
@@ -69,11 +73,11 @@ pub(crate) enum Step {
     TransferLeadership(BTreeSet<u64>),
     /// These become openraft's voters.
     ChangeVoters(BTreeSet<u64>),
-    /// The change is over, and this node (0: none) is no member any more.
+    /// The change is complete, and this node (0: none) is no longer a member.
     Retired(u64),
-    /// This learner, or new member, is not wanted any more.
+    /// This learner or new member is no longer wanted.
     Cancel(u64),
-    /// openraft forgets a learner.
+    /// Remove a learner from openraft.
     RemoveLearner(u64),
 }
 
@@ -114,7 +118,7 @@ pub(crate) fn next(observed: &Observed) -> Step {
     }
 }
 
-/// No change is under way in the group's rows.
+/// The next step when the group's rows show no change in progress.
 fn begin(observed: &Observed, members: &BTreeSet<u64>, learners: &BTreeSet<u64>) -> Step {
     let Some(wanted) = &observed.wanted else {
         return Step::Rest;
@@ -152,11 +156,12 @@ fn go_on(
             return Step::Cancel(*unwanted);
         }
         if let (Some(coming), false) = (coming.first(), leaving.is_disjoint(wanted)) {
-            // The node that was to leave stays after all. openraft has not changed anything, so the change begins again.
+            // The retiring node is staying after all. openraft has changed nothing yet, so the
+            // change restarts.
             return Step::Cancel(*coming);
         }
         if after.len() < wanted.len() {
-            // The group must not stay at two: the other learners come first.
+            // The group must not settle at two members, so admit the other learners first.
             let known: BTreeSet<u64> = after.union(learners).copied().collect();
             if let Some(unwanted) = learners.difference(wanted).next() {
                 return Step::Cancel(*unwanted);
@@ -177,7 +182,8 @@ fn go_on(
     Step::ChangeVoters(after.clone())
 }
 
-/// Admits the next learner that is ready, or takes a step towards that. `all`: none is admitted before all are ready.
+/// Admits the next ready learner, or takes a step toward that. `all`: admit none until all are
+/// ready.
 fn admit(observed: &Observed, learners: &BTreeSet<u64>, all: bool, retire: u64) -> Step {
     let (ready, unready): (BTreeSet<u64>, BTreeSet<u64>) = learners.iter().partition(|node| {
         observed.learners.contains(node) && observed.confirmed.contains_key(node)
@@ -238,7 +244,8 @@ mod tests {
             members.iter_mut().find(|member| member.node == node)
         }
 
-        /// Takes a step as the group and openraft do. False: there is none.
+        /// Performs the next step as the group and openraft would. Returns false if no step is
+        /// left.
         fn step(&mut self) -> bool {
             self.index += 1;
             let step = next(&self.observed);
@@ -256,7 +263,7 @@ mod tests {
                 Step::Confirm(node) => {
                     assert!(
                         self.observed.learners.contains(&node),
-                        "nobody sends it anything"
+                        "openraft does not replicate to this learner"
                     );
                     self.observed.confirmed.insert(node, self.index);
                 }
@@ -273,10 +280,10 @@ mod tests {
                 }
                 Step::TransferLeadership(to) => {
                     assert!(!to.contains(&self.observed.this));
-                    self.observed.this = *to.first().expect("somebody");
+                    self.observed.this = *to.first().expect("a transfer target");
                 }
                 Step::ChangeVoters(to) => {
-                    assert_ne!(to.len(), 2, "it rests at two");
+                    assert_ne!(to.len(), 2, "the group settled at two voters");
                     match self.observed.voters.len() {
                         1 => self.observed.voters.push(to),
                         _ => self.observed.voters = vec![to],
@@ -319,7 +326,7 @@ mod tests {
                     return;
                 }
             }
-            panic!("it never rests: {:?}", self.observed);
+            panic!("the membership never settles: {:?}", self.observed);
         }
 
         fn assert_is(&self, nodes: &[u64]) {
@@ -344,7 +351,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_group_gets_the_members_that_are_wanted() {
+    fn group_converges_on_the_wanted_members() {
         for (from, to) in CHANGES {
             let mut group = Driven::group(from, to);
             group.rest();
@@ -352,9 +359,9 @@ mod tests {
         }
     }
 
-    /// A leader dies after any of the steps. The next one does not know what was confirmed.
+    /// The leader dies after any step. Its successor does not know which learners had confirmed.
     #[test]
-    fn a_new_leader_goes_on_where_the_old_one_stopped() {
+    fn new_leader_resumes_the_membership_change() {
         for (from, to) in CHANGES {
             for dies_after in 0..40 {
                 let mut group = Driven::group(from, to);
@@ -371,9 +378,10 @@ mod tests {
         }
     }
 
-    /// Node 4 is dead, never ready, or refused, and steps for node 5 fail a few times. Node 5 becomes a member all the same.
+    /// Node 4 is dead, never ready or rejected, and node 5's steps fail a few times. Node 5 still
+    /// becomes a member.
     #[test]
-    fn a_learner_that_does_not_get_ready_holds_up_no_other() {
+    fn unready_learner_does_not_block_others() {
         for dies_after in 0..10 {
             for fails in 0..6 {
                 let mut group = Driven::group(&[1, 2, 3], &[1, 4, 5]);
@@ -406,9 +414,9 @@ mod tests {
         }
     }
 
-    /// A learner that is refused again and again is asked again after the others.
+    /// A learner that is repeatedly rejected is retried after the others.
     #[test]
-    fn a_learner_that_is_not_admitted_holds_up_no_other() {
+    fn rejected_learner_does_not_block_others() {
         let mut group = Driven::group(&[1, 2, 3], &[1, 4, 5]);
         for turn in 1..60 {
             let step = next(&group.observed);
@@ -429,9 +437,9 @@ mod tests {
         assert!(members.iter().any(is_member), "{:?}", group.observed);
     }
 
-    /// A drain is cancelled after other nodes were admitted in place of the drained one.
+    /// A drain is canceled after other nodes were admitted to replace the drained one.
     #[test]
-    fn who_was_to_leave_may_stay() {
+    fn retiring_member_can_stay_after_a_canceled_drain() {
         for after in 0..20 {
             let mut group = Driven::group(&[1], &[2, 3, 4]);
             for _ in 0..after {
@@ -447,7 +455,7 @@ mod tests {
 
     /// The wanted nodes change in the middle of a membership change. No node is left between two roles.
     #[test]
-    fn a_change_that_is_not_wanted_any_more_is_undone() {
+    fn change_that_is_no_longer_wanted_is_undone() {
         for (from, to) in CHANGES {
             for after in 0..40 {
                 let mut group = Driven::group(from, to);
@@ -457,7 +465,7 @@ mod tests {
                 let members = group.observed.members.clone();
                 let settled = group.observed.voters.len() == 1;
                 let three: BTreeSet<u64> = match settled && group.observed.voters == [set(from)] {
-                    // Nothing has happened at openraft yet: back.
+                    // openraft has not changed yet, so revert.
                     true => set(from),
                     false => set(&[3, 8, 9]),
                 };
@@ -474,7 +482,7 @@ mod tests {
 
     /// The learner that the change waits for is removed from the cluster.
     #[test]
-    fn a_learner_that_is_gone_is_cancelled() {
+    fn removed_learner_is_canceled() {
         let mut group = Driven::group(&[1, 2, 3], &[1, 2, 4]);
         group.step();
         group.step();
@@ -485,9 +493,10 @@ mod tests {
         group.assert_is(&[1, 2, 3]);
     }
 
-    /// A joint membership change is ended even if the directory cannot be read: it needs two majorities.
+    /// A joint membership needs two majorities, so it is completed even if the directory is
+    /// unreadable.
     #[test]
-    fn a_joint_membership_is_left_without_asking_anybody() {
+    fn joint_membership_completes_without_the_directory() {
         let mut group = Driven::group(&[1, 2, 3], &[2, 3, 4]);
         while group.observed.voters.len() == 1 {
             assert!(group.step());
@@ -497,9 +506,9 @@ mod tests {
         group.assert_is(&[2, 3, 4]);
     }
 
-    /// A leader that is to leave transfers its leadership first, if any member stays.
+    /// A leader that is being removed first transfers its leadership, if any member remains.
     #[test]
-    fn a_leader_does_not_retire_itself() {
+    fn leader_does_not_retire_itself() {
         let mut group = Driven::group(&[1, 2, 3], &[2, 3, 4]);
         while !matches!(next(&group.observed), Step::TransferLeadership(_)) {
             assert!(group.step(), "it never transferred its leadership");

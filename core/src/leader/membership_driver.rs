@@ -1,12 +1,13 @@
-//! Takes the steps that `membership` decides, on the leader of a group.
+//! Executes the steps that `membership` decides, on a group's leader.
 //!
 //! Always true:
-//! * only the leader acts. Its rows hold an entry of its own term, and it reads openraft's newest membership before each step;
-//! * a step that fails or takes too long is decided again, from what is there then;
-//! * what learners have confirmed is known to this leader only, and forgotten with its term;
-//! * before a learner is admitted, the directory is asked whether it still wants that node. Whoever removes a node from the
-//!   cluster looks at the members of all groups first: it finds the learner there, or the directory does not want the node
-//!   any more.
+//! * only the leader acts. Its rows include an entry from its own term, and it reads openraft's
+//!   latest membership before each step;
+//! * a step that fails or times out is decided again from the state at that time;
+//! * learner confirmations are known only to this leader and are discarded when its term ends;
+//! * before a learner is admitted, the leader checks that the directory still wants that node.
+//!   Removing a node from the cluster first inspects the members of all groups, so either it finds
+//!   the learner or the directory no longer wants the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,42 +33,43 @@ use crate::state::read;
 use crate::types::KvError;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// While a change is under way.
+/// The polling interval while a change is in progress.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(100);
-/// Steps without a pause.
+/// Maximum number of steps without a pause.
 const MAX_STEPS: usize = 32;
-/// For a node to begin to host the group, or to answer whether it has everything. It answers at once what it knows.
+/// Timeout for a node to start hosting the group or report whether it has caught up. It responds
+/// immediately with its current state.
 const LEARNER_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// For this leader to apply its own newest entry.
+/// Timeout for this leader to apply its own latest entry.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(3);
-/// For openraft to change its membership, which takes two entries.
+/// Timeout for openraft to change its membership, which takes two entries.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Items of the list of missing copies that are read together.
+/// Items per read of the missing-copies list.
 const PAGE: usize = 256;
 
-/// Why a change of members did not go on. It is tried again.
+/// Why a membership change made no progress. The step is retried.
 #[derive(Debug, thiserror::Error)]
 enum StepError {
     #[error(transparent)]
     Raft(#[from] RaftError),
-    /// The learner does not answer.
+    /// The learner did not respond.
     #[error(transparent)]
     Learner(#[from] PeerError),
-    /// A row of the group, or of the directory, could not be read, or an entry not be committed.
+    /// Reading a group or directory row, or committing an entry, failed.
     #[error(transparent)]
     Kv(#[from] KvError),
     /// The group's state does not allow the step, at least not now.
     #[error("{0}")]
     Refused(Box<Answer>),
-    #[error("node {0} is not wanted any more")]
+    #[error("node {0} is no longer assigned to this group")]
     NotWanted(u64),
-    /// A learner must have everything before it is admitted. That has no deadline.
-    #[error("node {node} lacks {what}")]
+    /// A learner must catch up fully before it is admitted. There is no deadline for that.
+    #[error("node {node} is still missing {what}")]
     Incomplete { node: u64, what: String },
 }
 
-/// What this leader knows of the learners, in its term.
+/// Learner state tracked by this leader during its term.
 #[derive(Default)]
 struct Learners {
     term: u64,
@@ -96,7 +98,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Takes steps as long as there are any. Returns whether a change is under way.
+/// Executes steps until none are left. Returns whether a change is in progress.
 async fn round(
     group: &Group,
     cluster_cache: &ClusterCache,
@@ -116,7 +118,7 @@ async fn round(
             ..Learners::default()
         };
     }
-    // Then the rows hold everything that was committed before this leader's term.
+    // After this, the rows include everything committed before this leader's term.
     group.confirm_read().await?;
     for _ in 0..MAX_STEPS {
         // Something that this leader proposed and stopped waiting for may still be committed, and change the next step.
@@ -130,7 +132,7 @@ async fn round(
         }
         let observed = observe(group, &raft, cluster_cache, learners).await?;
         let step = next(&observed);
-        tracing::debug!(group = %group.id, ?step, "a step of a membership change");
+        tracing::debug!(group = %group.id, ?step, "membership change step");
         let driver = Driver {
             group,
             raft: &raft,
@@ -155,7 +157,7 @@ async fn round(
     Ok(true)
 }
 
-/// Whether there is nothing to do. Cheap, because idle groups ask it all the time.
+/// Whether there is nothing to do. Must be cheap, because idle groups call it constantly.
 fn is_settled(
     group: &Group,
     raft: &RaftHandle,
@@ -204,7 +206,8 @@ async fn observe(
     cluster_cache: &ClusterCache,
     learners: &Learners,
 ) -> Result<Observed, StepError> {
-    // openraft's membership first: whatever the rows have beyond it was proposed by this leader.
+    // Read openraft's membership first: anything newer in the rows was then proposed by this
+    // leader.
     let of_raft = raft.members().await?;
     let members = read::members(&*group.replica.view());
     let members: Vec<row::Member> = members.map_err(unreadable)?;
@@ -262,8 +265,8 @@ impl Driver<'_> {
                 let answer = match self.ask(node, ask::What::Confirm(peer::Confirm {})).await {
                     Ok(answer) => answer,
                     Err(error) => {
-                        // It may have crashed before it recorded that it hosts the group, or have restarted and not know the
-                        // voters.
+                        // The node may have crashed before recording that it hosts the group, or
+                        // restarted without knowing the voters.
                         self.host(node, observed).await?;
                         return Err(error.into());
                     }
@@ -293,7 +296,7 @@ impl Driver<'_> {
                     retire,
                     confirmed_index: confirmed,
                 };
-                // If it is refused, it lacks something by now, and must confirm again.
+                // If admission is rejected, the learner has fallen behind again and must reconfirm.
                 learners.confirmed.remove(&node);
                 self.commit(Body::Admit(admit)).await?;
             }
@@ -301,7 +304,8 @@ impl Driver<'_> {
                 if self.raft.transfer_leadership(&to, TRANSFER_TIMEOUT).await {
                     return Ok(Progress::Waiting);
                 }
-                // No other node takes it. openraft's leader leads until the others have committed the change without it.
+                // No other node took over. openraft keeps this leader until the others have
+                // committed the change that removes it.
                 within(self.raft.change_voters(&after(observed))).await?;
             }
             Step::ChangeVoters(to) => within(self.raft.change_voters(&to)).await?,
@@ -319,7 +323,7 @@ impl Driver<'_> {
         Ok(Progress::Done)
     }
 
-    /// Asks the directory itself, because the cluster cache may be old.
+    /// Queries the directory directly, because the cluster cache may be stale.
     async fn is_still_wanted(&self, node: u64) -> Result<(), StepError> {
         let directory = self.groups.get(GroupId::DIRECTORY)?;
         let cluster = directory.query(ClusterState::read).await?;
@@ -339,10 +343,11 @@ impl Driver<'_> {
         }
     }
 
-    /// Has a node host a member of the group. Does nothing if it already does.
+    /// Tells a node to host a replica of the group. Does nothing if it already does.
     async fn host(&self, node: u64, observed: &Observed) -> Result<(), StepError> {
         let host = peer::Host {
-            // Read after a majority confirmed this term: everything that the node may have acknowledged before lies below.
+            // Read after a majority confirmed this term, so it covers everything the node may have
+            // acknowledged earlier.
             floor: self.group.replica.applied(),
             term: self.term,
             voters: observed.voters.iter().flatten().copied().collect(),
@@ -357,7 +362,7 @@ impl Driver<'_> {
         asked.await
     }
 
-    /// Removes nodes that are no members any more from the list of missing copies.
+    /// Removes former members from the missing-copies list.
     async fn forget_copies_of_strangers(&self, observed: &Observed) -> Result<(), StepError> {
         let nodes = observed.members.iter().map(|member| member.node).collect();
         let strangers = strangers(&*self.group.replica.view(), &nodes)?;
@@ -375,7 +380,7 @@ impl Driver<'_> {
     }
 }
 
-/// The members when the change is over.
+/// The members after the change completes.
 fn after(observed: &Observed) -> BTreeSet<u64> {
     let stays = |member: &&row::Member| {
         [MemberRole::Member as i32, MemberRole::Admitted as i32].contains(&member.role)
@@ -386,5 +391,5 @@ fn after(observed: &Observed) -> BTreeSet<u64> {
 
 async fn within(change: impl Future<Output = Result<(), RaftError>>) -> Result<(), RaftError> {
     let changed = clock::timeout(CHANGE_TIMEOUT, change).await;
-    changed.unwrap_or(Err(RaftError::Timeout("openraft takes too long")))
+    changed.unwrap_or(Err(RaftError::Timeout("timed out waiting for the Raft membership change")))
 }

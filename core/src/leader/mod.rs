@@ -1,18 +1,19 @@
-//! What the leader of a group does without being asked: background work that only one member may do.
+//! Background work that only a group's leader may do.
 //!
 //! | files | |
 //! |---|---|
-//! | `sweep` | abandons idle stages and uploads, releases chunks that nothing names, finishes transactions without a driver |
+//! | `sweep` | abandons idle stages and uploads, releases unreferenced chunks, finishes orphaned transactions |
 //! | `lifecycle` | expires objects by the lifecycle rules of their buckets |
-//! | `timers` | removes keys whose time to live is over |
-//! | `membership`, `membership_driver` | brings the group's members to the nodes where it should lie |
-//! | `spread` | leaders, evenly over the nodes, when an operator asks for it |
-//! | `leadership_transfer` | gives the leadership away while this node's disk is stalled or full |
+//! | `timers` | removes keys whose TTL has expired |
+//! | `membership`, `membership_driver` | moves the group's replicas to their assigned nodes |
+//! | `spread` | balances leaders across the nodes on an operator's request |
+//! | `leadership_transfer` | transfers leadership while this node's disk is stalled or full |
 //!
-//! Always true: every entry that is proposed here is idempotent. If a new leader repeats the work, nothing more changes.
+//! Always true: every entry proposed here is idempotent, so a new leader can safely repeat the
+//! work.
 //!
-//! Elsewhere: where groups should lie (`shard::planner`), what a leader remembers of stages and readers
-//! (`group::leader_memory`), missing copies, which each member repairs itself (`repair`).
+//! Elsewhere: group placement (`shard::planner`), the leader's in-memory state for stages and
+//! readers (`group::leader_memory`), missing copies, which each replica repairs itself (`repair`).
 
 pub(crate) mod leadership_transfer;
 pub(crate) mod lifecycle;

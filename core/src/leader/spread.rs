@@ -1,14 +1,15 @@
-//! Spreads leaderships evenly over the nodes.
+//! Balances group leaders evenly across the nodes.
 //!
-//! After a node was away the others lead its groups, and it leads none: nobody takes a leadership away from a leader that works. This
-//! does, when an operator asks for it.
+//! A node that has been offline leads no groups when it returns, because a working leader is never
+//! replaced automatically. This module moves leaders on an operator's request.
 //!
 //! Always true:
 //! * a group is led only by one of its voters;
-//! * no more groups change their leader than necessary;
-//! * a group whose members change keeps its leader.
+//! * as few groups as possible change their leader;
+//! * a group with a membership change in progress keeps its leader.
 //!
-//! Elsewhere: who asks (`node::cluster::rebalance`), leaders whose disk is stalled or full (`leadership_transfer`).
+//! Elsewhere: the caller (`node::cluster::rebalance`), leaders with a stalled or full disk
+//! (`leadership_transfer`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,10 +20,10 @@ use crate::group::Group;
 use crate::group::registry::Registry;
 use crate::ids::{GroupId, NodeId};
 
-/// For another voter to win an election.
+/// Time allowed for another voter to win an election.
 pub(crate) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Who leads a group, and who may.
+/// A group's current leader and its candidates.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Leadership {
     pub leader: u64,
@@ -30,7 +31,7 @@ pub(crate) struct Leadership {
     pub voters: BTreeSet<u64>,
 }
 
-/// A group's leadership goes from one node to another.
+/// A planned transfer of a group's leadership from one node to another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Handover {
     pub group: u16,
@@ -38,7 +39,8 @@ pub struct Handover {
     pub to: u64,
 }
 
-/// What has to change so that no voter of a group leads two groups less than its leader. `nodes`: those that may lead.
+/// The transfers needed so that no group's leader leads two or more groups more than one of its
+/// voters does. `nodes` are the nodes eligible to lead.
 pub(crate) fn plan(
     mut groups: BTreeMap<GroupId, Leadership>,
     nodes: &BTreeSet<u64>,
@@ -54,7 +56,8 @@ pub(crate) fn plan(
             let others = group.voters.iter().filter(|voter| nodes.contains(voter));
             others.map(move |to| (now[&group.leader].saturating_sub(now[to]), *id, *to))
         });
-        // Of the largest difference the first group, so that all nodes come to the same plan.
+        // Pick the largest difference, and the first group on a tie, so that all nodes compute the
+        // same plan.
         let best = changes.max_by_key(|(less, id, to)| (*less, std::cmp::Reverse((*id, *to))));
         let Some((2.., id, to)) = best else { break };
         if let Some(group) = groups.get_mut(&id) {
@@ -94,7 +97,8 @@ pub(crate) fn led(groups: &Registry) -> peer::LeadingAre {
     }
 }
 
-/// Lets another voter lead this group. Returns whether this node does not lead it any more.
+/// Transfers this group's leadership to another voter. Returns true if this node is no longer the
+/// leader.
 pub(crate) async fn hand_over(group: &Group, to: NodeId) -> bool {
     match group.raft() {
         Some(raft) if group.leads() => {
@@ -123,7 +127,7 @@ mod tests {
             .collect()
     }
 
-    /// Two nodes were away, one after the other, and the third one leads everything.
+    /// Two nodes were offline in turn, so the third leads every group.
     #[test]
     fn leaderships_are_spread_with_as_few_changes_as_possible() {
         let groups = vec![group(1, &[1, 2, 3]); 9];
@@ -134,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn only_voters_that_run_become_leaders() {
+    fn only_running_voters_become_leaders() {
         let groups = vec![group(1, &[1, 2, 3]); 4];
         assert_eq!(planned(&groups, &[1, 3]), [(0, 1, 3), (1, 1, 3)]);
         let fixed = vec![group(1, &[]); 4];

@@ -1,20 +1,21 @@
-//! Removing what nobody uses any more, and finishing what nobody drives any more.
+//! Removes unused data and finishes orphaned work.
 //!
 //! | what | after |
 //! |---|---|
 //! | stages without progress are abandoned | `abandon_after` |
-//! | multipart uploads that nobody completes are aborted | `upload_expiry`; at once if their bucket was deleted |
+//! | multipart uploads that are never completed are aborted | `upload_expiry`; immediately if their bucket was deleted |
 //! | bytes on the free list are released | `release_after` |
-//! | sessions of processes that are gone are ended | `session_idle` |
-//! | transactions whose driver is gone are aborted or finished, pushes of bucket facts and shares of quotas are finished | `TXN_AGE` |
+//! | sessions of dead processes are ended | `session_idle` |
+//! | orphaned transactions are aborted or finished; pending bucket state pushes and quota allocations are finished | `TXN_AGE` |
 //!
 //! Always true:
-//! * a new leader knows no progress and no readers. So it waits as long as a thing must have been idle, before it judges
-//!   anything;
-//! * chunks that somebody reads are not released;
-//! * while this node's clock is wrong, no upload is too old;
-//! * while rows of the group are damaged, nothing is abandoned or released: those rows may name bytes that look like garbage;
-//! * every entry that is proposed here is idempotent.
+//! * a new leader knows nothing about progress or readers, so it waits a full idle period before
+//!   treating anything as idle;
+//! * chunks that are being read are not released;
+//! * no upload expires by age while this node's clock is wrong;
+//! * nothing is abandoned or released while the group has damaged rows, which may reference data
+//!   that looks like garbage;
+//! * every entry proposed here is idempotent.
 //!
 //! Elsewhere: progress and readers (`group::leader_memory`), transactions (`txn::driver`).
 
@@ -40,7 +41,7 @@ use crate::txn::resolver;
 use crate::types::KvError;
 use crate::types::content::Content;
 
-/// After which time a thing is removed.
+/// How long each kind of item is kept before the sweeper removes it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SweepLimits {
     pub abandon_after: Duration,
@@ -49,15 +50,16 @@ pub(crate) struct SweepLimits {
     pub session_idle: Duration,
 }
 
-/// Stages or uploads in one entry. Each needs a few engine operations, and an entry may have a thousand.
+/// Stages or uploads per entry. Each takes a few engine operations, and an entry is limited to a
+/// thousand.
 const BATCH: usize = 32;
 /// Items of the free list that are read and released together: eight entries, which share their fsyncs.
 const RELEASE_PAGE: usize = 8 * MAX_RELEASED;
 /// Pages that one sweep releases in one group. A long free list must not delay other groups and transactions.
 const MAX_RELEASE_PAGES: usize = 16;
-/// Entries of one kind of bulk work in one sweep. The next sweep goes on.
+/// Maximum entries per kind of bulk work in one sweep. The next sweep continues.
 const MAX_BULK_ENTRIES: usize = 10_000;
-/// A transaction that this leader has seen undecided for so long has lost its driver.
+/// A transaction that this leader has seen undecided for this long has lost its driver.
 const TXN_AGE: Duration = Duration::from_secs(10);
 
 /// Sweeps every group that this node leads, once.
@@ -79,7 +81,7 @@ pub(crate) async fn round(router: &Arc<Router>, limits: &SweepLimits) -> Result<
         }
     }
     if !leads_directory && let Ok(directory) = router.directory() {
-        // A new leader asks all groups first.
+        // A new leader queries all groups first.
         directory.replica.dealt.lock().clear();
     }
     first_error.map_or(Ok(progress), Err)
@@ -93,7 +95,8 @@ async fn one(
     if !group.leads() {
         return Ok(Progress::Idle);
     }
-    // An error is returned at the end: a participant that cannot be reached does not delay the rest.
+    // Return any error at the end, so that an unreachable participant does not delay the remaining
+    // work.
     let finished = finish_transactions(router, group).await;
     if group.has_unreadable_rows() {
         return finished.map(|()| Progress::Idle);
@@ -109,7 +112,7 @@ async fn one(
     finished.map(|()| progress)
 }
 
-/// Puts the parts of ended uploads on the free list, a few with each entry.
+/// Moves the parts of ended uploads to the free list, a few per entry.
 async fn free_uploads(group: &Group) -> Result<(), KvError> {
     let view = group.read().await?;
     if !read::has_free_uploads(&*view).map_err(unreadable)? {
@@ -126,7 +129,7 @@ async fn free_uploads(group: &Group) -> Result<(), KvError> {
     Ok(())
 }
 
-/// Abandons stages for which no byte has come for too long.
+/// Abandons stages that have received no data for too long.
 async fn abandon_stages(group: &Group, limits: &SweepLimits) -> Result<(), KvError> {
     if group.memory.has_led_for() < limits.abandon_after {
         return Ok(());
@@ -152,7 +155,7 @@ async fn abandon_stages(group: &Group, limits: &SweepLimits) -> Result<(), KvErr
         let body = Body::Abandon(wire::Abandon {
             stages: stages.collect(),
         });
-        // Before the entry is proposed: a writer that wakes up now must not go on.
+        // Do this before proposing the entry: a writer that wakes up now must not continue.
         for (_, stage) in some {
             group.memory.forget(*stage);
         }
@@ -170,7 +173,7 @@ async fn expire_uploads(group: &Group, limits: &SweepLimits, now_ms: u64) -> Res
         let mut bucket = None;
         for upload in read::open_uploads(&*view, owned.vshard) {
             let upload = upload.map_err(unreadable)?;
-            // They come by bucket.
+            // Uploads are sorted by bucket.
             let is_deleted = match bucket {
                 Some((id, is_deleted)) if id == upload.bucket => is_deleted,
                 _ => {
@@ -204,7 +207,7 @@ async fn expire_uploads(group: &Group, limits: &SweepLimits, now_ms: u64) -> Res
     Ok(())
 }
 
-/// Releases bytes that were freed long enough ago and that nobody reads.
+/// Releases data that was freed long enough ago and is not being read.
 async fn release(group: &Group, limits: &SweepLimits) -> Result<Progress, KvError> {
     let applied = group.replica.applied();
     let rested = group.memory.applied_before(applied, limits.release_after);
@@ -225,7 +228,7 @@ async fn release(group: &Group, limits: &SweepLimits) -> Result<Progress, KvErro
                 Some(item.index) <= before
             );
             if !is_due {
-                // The list is in the order of freeing: nothing after this item is due.
+                // The list is sorted by when items were freed, so no later item is due.
                 break;
             }
             if !is_read(group, &item.content) {
@@ -265,7 +268,7 @@ fn is_read(group: &Group, content: &Content) -> bool {
     }
 }
 
-/// Ends sessions of processes that are gone.
+/// Ends the sessions of dead processes.
 async fn end_sessions(group: &Group, limits: &SweepLimits) -> Result<(), KvError> {
     let view = group.read().await?;
     let sessions = read::sessions(&*view).map_err(unreadable)?;
@@ -295,8 +298,9 @@ async fn end_sessions(group: &Group, limits: &SweepLimits) -> Result<(), KvError
     Ok(())
 }
 
-/// Finishes transactions whose driver is gone: those that this group decides, and parts of others that arrived when the
-/// transaction was over. No request may ever meet such a part, for instance one of a bucket's deletion.
+/// Finishes transactions that have lost their driver: those that this group decides, and prepared
+/// parts that arrived after their transaction ended. Such a part, for example from a bucket
+/// deletion, might never be encountered by a request.
 async fn finish_transactions(router: &Arc<Router>, group: &Group) -> Result<(), KvError> {
     let view = group.read().await?;
     let records = read::txns(&*view).map_err(unreadable)?;
@@ -306,7 +310,8 @@ async fn finish_transactions(router: &Arc<Router>, group: &Group) -> Result<(), 
     let (undecided, decided): (Vec<_>, Vec<_>) = records
         .into_iter()
         .partition(|record| record.state == TxnState::Pending);
-    // An error is returned at the end: a participant that cannot be reached does not delay other transactions.
+    // Return any error at the end, so that an unreachable participant does not delay other
+    // transactions.
     let mut ended = Ok(());
     for record in decided {
         let finished = resolver::finish_everywhere(router, &record.txn, record.state).await;

@@ -1,24 +1,25 @@
-//! Removing keys whose time to live is over.
+//! Removes keys whose TTL has expired.
 //!
 //! ```text
-//!   an entry sets a timer ──> read here, once ──> its time passes ──> a time-out that names it, many in one entry
+//!   an entry sets a timer ──> read here, once ──> it expires ──> a time-out that names it, many per entry
 //! ```
-//! | time to live | counts |
+//! | TTL | measured |
 //! |---|---|
 //! | up to a day | from when this leader first saw the timer, by its monotonic clock |
-//! | longer | from the time of the entry that set it, by the wall clock. Nothing is due while this node's clock is wrong, nor in the first minute of a leader, which cannot know that yet |
+//! | longer | from the timestamp of the entry that set it, by the wall clock. Nothing expires while this node's clock is wrong, or in a leader's first minute, when it cannot tell yet |
 //!
 //! Always true:
-//! * a key with a short time to live never goes early, whatever clocks do: another leader knows nothing of the time that has passed, and
-//!   counts anew;
-//! * nothing is forgotten: the timers are rows, and a new leader reads them all. After that it reads those that were set since;
-//! * a renewal wins. Its timer is another one, and a time-out of the one before does nothing;
-//! * a group without timers costs a look at who leads, twice a second.
+//! * a key with a short TTL never expires early, whatever the clocks do: a new leader does not know
+//!   how much time has elapsed and restarts the count;
+//! * no timer is lost: timers are rows, and a new leader reads them all. After that it reads only
+//!   newly set timers;
+//! * a renewal wins: it creates a new timer, and a time-out of the previous one has no effect;
+//! * a group without timers costs one leadership check twice a second.
 //!
-//! Each timer takes about 50 bytes of memory here. Renewals leave theirs until their time is over, but never more than there are keys
-//! with timers.
+//! Each timer uses about 50 bytes of memory here. Timers replaced by a renewal stay until they
+//! expire, but never outnumber the keys that have timers.
 //!
-//! Elsewhere: what a time-out does (`state::timer`).
+//! Elsewhere: the effect of a time-out (`state::timer`).
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -39,51 +40,52 @@ use crate::state::read;
 use crate::state::timer::MAX_TIMED_OUT;
 use crate::types::KvError;
 
-/// The longest time to live that a leader counts itself.
+/// The longest TTL that a leader measures with its monotonic clock.
 const LONGEST_COUNTED_MS: u64 = 86_400_000;
-/// After a start a node has not heard the clocks of the others, and NTP may not have set its own.
+/// Just after startup, a node has not compared clocks with its peers, and NTP may not have set its
+/// clock yet.
 const DATES_AFTER: Duration = Duration::from_secs(60);
-/// How often it is seen that this member leads now.
+/// How often to check whether this replica has become the leader.
 const LEADS_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// New timers are read this much later, so that many are read together.
+/// Delay before reading new timers, so that they are read in batches.
 const GATHER: Duration = Duration::from_millis(20);
 /// Timers that are read together.
 const PAGE: usize = 1_000;
-/// Between two pages, so that others get their turn.
+/// Pause between pages, so that other tasks can run.
 const PAUSE: Duration = Duration::from_millis(1);
 /// Entries that are proposed together: one fsync for all.
 const BATCH: usize = 16;
 /// Before a time-out is proposed again, because a transaction held the key or the outcome is unknown.
 const RETRY_DELAY_MS: u64 = 200;
-/// Fewer timers than this are not searched for those that are gone.
+/// With fewer timers than this, obsolete ones are not searched for.
 const MIN_SEARCHED: usize = 1_000;
 
 /// When it is due, in milliseconds, and its name: index and ordinal.
 type Due = (u64, u64, u32);
 
-/// A timer whose time is over.
+/// An expired timer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Waited {
     name: row::TimerName,
-    /// By the wall clock.
+    /// Measured by the wall clock.
     is_dated: bool,
 }
 
-/// What the leader of one term waits for.
+/// The pending timers of one leader term.
 #[derive(Default)]
 struct Timers {
     term: u64,
-    /// The newest one that was read.
+    /// The latest timer that was read.
     newest: Option<row::TimerName>,
     /// By the monotonic clock.
     counted: BTreeSet<Due>,
     /// By the wall clock.
     dated: BTreeSet<Due>,
-    /// Where the search for timers that are gone goes on.
+    /// Where the search for obsolete timers resumes.
     searched: Due,
 }
 
-/// What the clocks of this node show, in milliseconds.
+/// This node's clock readings, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 struct Now {
     counted: u64,
@@ -107,7 +109,7 @@ impl Now {
     }
 }
 
-/// Runs on every member of a group until it is dropped. Only the leader does something.
+/// Runs on every replica of a group until dropped. Only the leader does any work.
 pub(crate) async fn run(group: Arc<Group>, cluster_cache: Arc<ClusterCache>, jobs: Jobs) {
     let job = jobs.register_for("ttl-expiry", group.id);
     let mut timers = Timers::default();
@@ -128,7 +130,7 @@ pub(crate) async fn run(group: Arc<Group>, cluster_cache: Arc<ClusterCache>, job
     }
 }
 
-/// Reads new timers, and removes the keys that are due. How long nothing is to be done.
+/// Reads new timers and removes expired keys. Returns the time until there is more work.
 async fn round(
     group: &Group,
     cluster_cache: &ClusterCache,
@@ -138,7 +140,7 @@ async fn round(
         *timers = Timers::default();
         return Ok(LEADS_CHECK_INTERVAL);
     }
-    // Applying an entry that needs a damaged row would stop this copy.
+    // Applying an entry that needs a damaged row would stop this replica.
     if group.has_unreadable_rows() {
         return Ok(LEADS_CHECK_INTERVAL);
     }
@@ -168,7 +170,7 @@ async fn round(
     })
 }
 
-/// Returns the timers whose keys may be left, and the first error.
+/// Returns the timers whose keys may still exist, and the first error.
 async fn time_out(group: &Group, due: Vec<Waited>) -> (Vec<Waited>, Result<(), KvError>) {
     let entries = due.chunks(MAX_TIMED_OUT).map(|some| {
         let timers = some.iter().map(|waited| waited.name).collect();
@@ -189,7 +191,7 @@ async fn time_out(group: &Group, due: Vec<Waited>) -> (Vec<Waited>, Result<(), K
 }
 
 impl Timers {
-    /// Reads a page of the timers that were set since the last one. Whether there may be more.
+    /// Reads a page of the timers set since the last read. Returns whether there may be more.
     fn read(&mut self, view: &dyn View, now: Now) -> Result<bool, EngineError> {
         let mut count = 0;
         for timer in read::timers_after(view, self.newest).take(PAGE) {
@@ -214,8 +216,8 @@ impl Timers {
         }
     }
 
-    /// Forgets timers that are gone, so that renewals do not pile up: looks at two for each new one. In the end at most half of them
-    /// are gone.
+    /// Drops obsolete timers so that renewals do not accumulate. Checks two timers for each new
+    /// one, so eventually at most half are obsolete.
     fn search(&mut self, view: &dyn View) -> Result<(), EngineError> {
         for _ in 0..2 {
             if self.counted.len() + self.dated.len() < MIN_SEARCHED {
@@ -223,7 +225,7 @@ impl Timers {
             }
             let after = (Bound::Excluded(self.searched), Bound::Unbounded);
             let next = |of: &BTreeSet<Due>| of.range(after).next().copied();
-            // Dates lie behind what the monotonic clock shows.
+            // Wall-clock deadlines sort after monotonic ones.
             let Some(found) = next(&self.counted).or_else(|| next(&self.dated)) else {
                 self.searched = Due::default();
                 continue;
@@ -256,7 +258,8 @@ impl Timers {
         due
     }
 
-    /// Each by its own clock: that of this node may be corrected meanwhile.
+    /// Reschedules each timer on its own clock, because this node's wall clock may be corrected in
+    /// the meantime.
     fn try_later(&mut self, timers: Vec<Waited>, now: Now) {
         for Waited { name, is_dated } in timers {
             let (waiting, now) = match (is_dated, now.wall) {
@@ -267,7 +270,7 @@ impl Timers {
         }
     }
 
-    /// How long nothing is due.
+    /// The time until the next timer is due.
     fn next_due(&self, now: Now) -> Duration {
         let until = |waiting: &BTreeSet<Due>, now: u64| {
             let first = waiting.first().map(|(at, ..)| at.saturating_sub(now));
@@ -310,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_time_to_live_does_not_care_about_the_wall_clock() {
+    fn short_ttl_ignores_the_wall_clock() {
         let (mut w, b) = world();
         put(&mut w, b, "lock", "mine", 30_000);
         let set = last(&w);
@@ -320,7 +323,7 @@ mod tests {
         assert!(timers.take_due(at(35_000, later), 9).is_empty());
         assert_eq!(timers.next_due(at(35_000, later)), Duration::from_millis(1));
         assert_eq!(names(timers.take_due(at(35_001, 0), 9)), [set]);
-        // Another leader has not seen it before.
+        // A new leader sees the timer for the first time.
         let mut timers = Timers::default();
         timers.read(&w.rows, at(90_000, later)).unwrap();
         assert!(timers.take_due(at(120_000, later), 9).is_empty());
@@ -328,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_time_to_live_goes_by_dates_that_the_majority_agrees_on() {
+    fn long_ttl_uses_wall_time_agreed_by_the_majority() {
         let (mut w, b) = world();
         put(&mut w, b, "k", "v", 48 * HOUR_MS);
         let (set, due) = (last(&w), w.now_ms + 48 * HOUR_MS);
@@ -352,7 +355,7 @@ mod tests {
         assert_eq!(names(timers.take_due(at(0, due + HOUR_MS), 9)), [set]);
     }
 
-    /// Ten locks that are renewed all the time do not fill the memory of their leader.
+    /// Ten constantly renewed locks do not fill the leader's memory.
     #[test]
     fn renewals_do_not_pile_up() {
         let (mut w, b) = world();
@@ -368,7 +371,7 @@ mod tests {
             timers.read(&w.rows, at(round, w.now_ms)).unwrap();
             assert!(timers.counted.len() <= MIN_SEARCHED + 10);
         }
-        // Those that are there were not forgotten.
+        // Live timers were kept.
         let due = names(timers.take_due(at(2 * HOUR_MS, w.now_ms), 10_000));
         for timer in read::timers_after(&w.rows, None) {
             assert!(due.contains(&timer.unwrap().0));

@@ -1,18 +1,22 @@
-//! Admission of writes, before anything is queued: back-pressure by bytes, and room on the disk.
+//! Admission control for writes, before anything is queued: back-pressure by bytes, and free disk
+//! space.
 //!
-//! The log itself never makes a caller wait: a Raft core that waited there would miss its heartbeats. Whoever
-//! proposes a command or writes chunk frames first takes a permit for the bytes, and keeps it until they are settled.
+//! The log itself never blocks a caller, because a Raft core that waited there would miss its
+//! heartbeats. Instead, a caller that proposes a command or writes chunk frames first takes a
+//! permit for the bytes and holds it until they are settled.
 //!
-//! The commands of this node's callers have a window of their own, because another node may lead their group. If they took
-//! the log's permits, two full nodes that wait for each other's log would block each other.
+//! Commands from this node's callers have a separate window, because another node may lead their
+//! group. If they used the log's permits, two saturated nodes waiting for each other's log would
+//! deadlock.
 //!
-//! The room is checked before a write is proposed, because openraft shuts down a Raft instance at its first I/O
-//! error. Above the *soft mark* every write is admitted. Below it only those that free room, and votes. They use the
-//! ballast: one segment of each stream and one overlay budget, all reserved before.
+//! Free space is checked before a write is proposed, because openraft shuts down a Raft instance on
+//! its first I/O error. Above the *soft mark* all writes are admitted. Below it, only votes and
+//! writes that free space are. They use the reserved space (ballast): one segment per stream and
+//! one memtable budget, all allocated in advance.
 //!
 //! Always true:
-//! * ordinary writes are admitted again only when the whole ballast is reserved;
-//! * votes are never refused for lack of room.
+//! * ordinary writes resume only once all reserved space has been restored;
+//! * votes are never rejected for lack of space.
 
 use std::sync::Arc;
 
@@ -28,13 +32,14 @@ pub struct Permit {
     _bytes: OwnedSemaphorePermit,
 }
 
-/// A semaphore over bytes, and how many there are.
+/// A semaphore over bytes, and its capacity.
 type Window = (Arc<Semaphore>, u32);
 
 pub(super) struct Admission {
     /// Bytes that are queued.
     streams: [Window; 2],
-    /// Bytes of commands whose callers on this node wait for an answer, whichever node leads.
+    /// Bytes of commands whose local callers are waiting for a result, regardless of which node
+    /// leads.
     commands: Window,
 }
 
@@ -52,13 +57,13 @@ impl Admission {
         Admission::take(&self.streams[stream.at()], bytes).await
     }
 
-    /// Waits until a command of so many bytes may look for its leader.
+    /// Waits until a command of this size may be routed to its leader.
     pub(super) async fn admit_command(&self, bytes: usize) -> Result<Permit, LogError> {
         Admission::take(&self.commands, bytes).await
     }
 
     async fn take((semaphore, all): &Window, bytes: usize) -> Result<Permit, LogError> {
-        // A larger request than the limit gets all of it, alone.
+        // A request larger than the limit takes the whole window.
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(*all);
         let taken = Arc::clone(semaphore).acquire_many_owned(bytes).await;
         match taken {
@@ -73,28 +78,29 @@ impl Admission {
     }
 }
 
-/// What a full disk does to a write.
+/// Determines how a write is treated when the disk is full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WriteKind {
-    /// It takes room: PUT, open stage, part, copy.
+    /// Consumes space: PUT, open stage, part, copy.
     Ordinary,
-    /// It frees room or helps to: deletes, aborts, releases, checkpoints, compaction.
+    /// Frees space or helps to: deletes, aborts, releases, checkpoints, compaction.
     Releasing,
     /// Votes and heartbeats.
     Vital,
 }
 
-/// The room on the disk, in bytes.
+/// Disk space figures, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Room {
-    /// Of the file system.
+    /// The size of the file system.
     pub capacity: u64,
     pub free: u64,
-    /// Ordinary writes need so much free room: two segments of the longest kind and two overlay budgets.
+    /// Free space required for ordinary writes: two segments of the maximum length and two memtable
+    /// budgets.
     pub soft_mark: u64,
-    /// The whole ballast is reserved.
+    /// All reserved space is allocated.
     pub ballast_whole: bool,
-    /// Left for meta records in reserved segments, without a rest that is kept for votes.
+    /// Space left for meta records in reserved segments, excluding the part kept for votes.
     pub meta_left: u64,
     /// Left for frames in reserved segments.
     pub blob_left: u64,
@@ -106,7 +112,8 @@ impl Room {
         self.ballast_whole && self.free >= self.soft_mark
     }
 
-    /// Free bytes beyond twice the soft mark. Compaction keeps the garbage below this, so that it starts before writes are refused.
+    /// Free bytes beyond twice the soft mark. Compaction keeps garbage below this, so that it
+    /// starts before writes are rejected.
     pub fn spare(&self) -> u64 {
         if self.ballast_whole {
             self.free.saturating_sub(2 * self.soft_mark)
@@ -120,13 +127,14 @@ impl Room {
         self.spare() == 0
     }
 
-    /// Whether ordinary writes are still admitted while compaction keeps a second copy of so many bytes.
+    /// Whether ordinary writes are still admitted while compaction holds a second copy of `bytes`.
     pub(crate) fn admits_writes_after_moving(&self, bytes: u64) -> bool {
         self.ballast_whole && self.free >= self.soft_mark + 2 * bytes
     }
 
-    /// Whether compaction can move so many bytes, which then lie on the disk twice. What is free becomes segments of the blob stream and
-    /// of the meta stream. On a disk that fills up meanwhile, the move would wait for room that only compaction frees.
+    /// Whether compaction can move `bytes`, which are then stored twice. Free space is split
+    /// between blob and meta segments. If the disk filled up during the move, the move would wait
+    /// for space that only compaction can free.
     pub fn takes_moved(&self, bytes: u64) -> bool {
         bytes <= self.blob_left + self.free / 2
     }
@@ -147,7 +155,7 @@ mod tests {
     use futures::FutureExt;
 
     #[test]
-    fn bytes_in_flight_are_bounded_and_come_back() {
+    fn bytes_in_flight_are_bounded_and_released() {
         let options = LogOptions {
             meta_queue_bytes: 100,
             ..LogOptions::default()
@@ -165,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn below_the_mark_only_writes_that_free_room_are_admitted() {
+    fn below_the_soft_mark_only_releasing_writes_are_admitted() {
         let room = Room {
             capacity: 1000,
             free: 100,

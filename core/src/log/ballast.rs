@@ -1,14 +1,15 @@
-//! The file `ballast`: reserved space for checkpoints on a full disk, one overlay budget.
+//! The `ballast` file: one memtable budget of space reserved for checkpoints on a full disk.
 //!
 //! ```text
 //!   reserved ── a checkpoint finds too little free space ──> shortened by what is missing ── loan returned ──> extended again
 //! ```
 //! Always true:
-//! * the file's length is the space that it reserves;
-//! * freed space may be taken by another program. So a loan frees only what the checkpoint needs, and whatever is free afterwards is
-//!   reserved again, even if that is not the whole budget.
+//! * the file's length equals the space that it reserves;
+//! * another program may take any space that is freed, so a loan frees only as much as the
+//!   checkpoint needs. Whatever is free afterward is reserved again, even if it is less than the
+//!   budget.
 //!
-//! Elsewhere: the spare segments, which are the rest of the reserved space (`keeper`).
+//! Elsewhere: the spare segments, which make up the rest of the reserved space (`keeper`).
 
 use std::io;
 use std::path::Path;
@@ -22,7 +23,7 @@ use crate::env::disk::{Disk, File, Open};
 
 pub(super) const BALLAST: &str = "ballast";
 const BLOCK: u64 = 4096;
-/// XFS refuses to create a file while it still reports some free space.
+/// XFS can fail to create a file while still reporting some free space.
 const FILE_SYSTEM_MARGIN: u64 = 1 << 20;
 
 #[derive(Default)]
@@ -31,7 +32,7 @@ pub(super) struct Ballast(Mutex<State>);
 #[derive(Default)]
 struct State {
     is_whole: bool,
-    /// Bytes that the checkpoints with a loan need together.
+    /// Total bytes needed by the checkpoints that hold a loan.
     lent: u64,
 }
 
@@ -48,9 +49,10 @@ impl Drop for OverlayLoan {
     }
 }
 
-/// Makes sure that `bytes` are free for a checkpoint, as far as the ballast reaches. `None`: the disk has enough space for any.
+/// Frees up to `bytes` for a checkpoint, as far as the reserved space allows. `None`: the disk has
+/// enough space for any checkpoint.
 pub(super) fn lend(shared: &Arc<Shared>, bytes: u64) -> io::Result<Option<OverlayLoan>> {
-    // For runs and their twins.
+    // For SSTables and their mirror copies.
     let largest = 2 * shared.options.overlay_budget;
     let free = shared.disk.space(&shared.dir)?.free;
     if free >= largest {
@@ -122,8 +124,8 @@ fn extend(file: &dyn File, budget: u64, free: u64) -> io::Result<u64> {
     Ok(len.min(budget))
 }
 
-/// Frees the ballast of a log that is not open yet, for a start on a full disk. The keeper reserves it again. Returns
-/// whether there was one.
+/// Frees the reserved space of a log that is not open yet, to allow startup on a full disk. The
+/// keeper reserves it again. Returns whether the file existed.
 pub fn give_up_ballast(disk: &dyn Disk, dir: &Path) -> bool {
     disk.remove(&dir.join(BALLAST)).is_ok()
 }

@@ -4,13 +4,15 @@
 //!   | header, 64 bytes | table, 32 bytes per record | record | record | ...
 //!       durable_end: everything before it was fsynced before this batch was written
 //! ```
-//! The table repeats kind and length of each record, under a checksum of its own. So when a record's header is
-//! damaged, it still tells which item or group the record concerned, and where the next record starts.
+//! The table repeats each record's kind and length under a separate checksum. If a record's header
+//! is damaged, the table still shows which item or group was affected and where the next record
+//! starts.
 //!
 //! Always true:
-//! * batches follow each other without gaps, and their numbers rise by one within a segment;
-//! * `durable_end` never goes back;
-//! * only recovery cuts a batch short. It writes a batch with a higher incarnation at the cut.
+//! * batches are contiguous, and their numbers increase by one within a segment;
+//! * `durable_end` never decreases;
+//! * only recovery truncates a batch. It writes a batch with a higher incarnation at the truncation
+//!   point.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -25,7 +27,8 @@ pub(super) const ROW: usize = 32;
 pub(super) const VERSION: u8 = 1;
 const MAGIC: u32 = 0x424C_4B4D; // "MKLB"
 
-/// Shorter parts of a record are copied behind the header. That is cheaper than one more part of a vectored write.
+/// Record parts up to this length are copied in after the header, which is cheaper than another
+/// buffer in a vectored write.
 const COPY_UP_TO: usize = 1024;
 
 /// Flag: the segment ends here, and the stream continues in the next one.
@@ -53,13 +56,13 @@ pub(super) struct BatchHeader {
 /// Why bytes are not a batch header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum NotABatch {
-    /// They do not verify, or belong to another stream or position.
+    /// They fail verification, or belong to another stream or position.
     Bad,
-    /// They verify, and only a newer program knows this version or a flag.
+    /// They pass verification, but the version or a flag requires a newer minikv.
     Newer { version: u8 },
 }
 
-/// What the batches of one opening share, and the number of the next one.
+/// The fields shared by all batches since the log was opened, and the next batch number.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BatchSequence {
     pub stream: Stream,
@@ -158,7 +161,7 @@ impl BatchHeader {
         out
     }
 
-    /// Reads the header of the batch that should lie at `position` of `stream`.
+    /// Decodes the batch header expected at `position` in `stream`.
     pub(super) fn decode(
         bytes: &[u8],
         stream: Stream,
@@ -234,7 +237,7 @@ pub(super) struct Batch {
     pub parts: Vec<Bytes>,
     /// Sum of the parts.
     pub length: u32,
-    /// Of each record.
+    /// The position of each record.
     pub positions: Vec<Position>,
 }
 
@@ -344,7 +347,7 @@ mod tests {
 
     /// Small and large parts are written in different ways; the bytes on disk must not differ.
     #[test]
-    fn a_batch_reads_back_as_it_was_laid_out() {
+    fn batch_round_trips() {
         let drafts = [
             entry(1, 0, 10),
             entry(2, 5000, 3000),
@@ -387,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_of_header_or_table_is_noticed() {
+    fn any_bit_flip_in_header_or_table_is_detected() {
         let position = Position::new(2, 4096);
         let batch = lay_out(
             &sequence(),
@@ -409,9 +412,9 @@ mod tests {
         }
     }
 
-    /// User bytes must not pass for a batch.
+    /// User data must not be mistaken for a batch.
     #[test]
-    fn a_batch_of_another_log_stream_or_position_is_not_believed() {
+    fn batch_from_another_log_stream_or_position_is_rejected() {
         let position = Position::new(2, 4096);
         let batch = lay_out(&sequence(), 0, position, Position::ZERO, [].iter());
         let bytes = batch.parts.concat();

@@ -1,13 +1,13 @@
-//! Buffers for reads. Long ones are used again, because zeroing a MiB costs as much as verifying it.
+//! Read buffers. Large ones are reused, because zeroing a MiB costs as much as verifying it.
 //!
-//! Always true: no byte of an earlier read is handed out. `filled` ends where the read did.
+//! Always true: data from an earlier read is never exposed. `filled` ends where the read ended.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// Of a buffer that is used again: a whole frame with its header.
+/// The length of a reusable buffer: a whole frame with its header.
 const LEN: usize = (1 << 20) + super::record::HEADER;
 const MAX_SPARE: usize = 8;
 
@@ -17,7 +17,7 @@ pub(super) struct Buffers(Arc<Mutex<Vec<Vec<u8>>>>);
 pub(super) struct Buffer {
     memory: Vec<u8>,
     len: usize,
-    /// Where it goes after its last reader.
+    /// The pool that it returns to after its last reader.
     home: Option<Buffers>,
 }
 
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_shows_nothing_of_another_one() {
+    fn reused_buffer_does_not_expose_an_earlier_read() {
         let buffers = Buffers::default();
         let read = |fill, len| {
             let mut buffer = buffers.take(LEN);

@@ -1,7 +1,8 @@
 //! The segments of an open log, and a bounded cache of their file descriptors.
 //!
-//! A node with 20 TB has about 75,000 segments, so a sealed segment is opened only when it is read. Eviction is CLOCK: a read sets
-//! a flag under the shared lock, and a segment whose flag is clear at its turn is closed.
+//! A node with 20 TB has about 75,000 segments, so a sealed segment is opened only when it is read.
+//! Eviction uses CLOCK: a read sets a flag under the shared lock, and a segment whose flag is clear
+//! when the hand reaches it is closed.
 //!
 //! Always true:
 //! * the cache holds at most `capacity` descriptors, besides that of the newest segment of each stream, which is never evicted;
@@ -22,10 +23,10 @@ use super::place::Stream;
 use super::segment::{Segment, is_out_of_resources, usable_length};
 use crate::env::disk::{Disk, Open};
 
-/// What is known of a segment file without opening it.
+/// Metadata of a segment file that is available without opening it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct SegmentFile {
-    /// Of the file, when it was last seen.
+    /// The file's length when it was last seen.
     pub length: u64,
     /// Its header was read and compared with the file.
     pub checked: bool,
@@ -51,7 +52,7 @@ struct Entry {
 #[derive(Default)]
 struct Inner {
     streams: [BTreeMap<u32, Entry>; 2],
-    /// Exactly the open segments, in the order of eviction.
+    /// Exactly the open segments, in eviction order.
     clock: VecDeque<(Stream, u32)>,
 }
 
@@ -61,7 +62,8 @@ pub(super) struct Catalog {
 }
 
 impl Inner {
-    /// Returns what it replaced, to be dropped outside the lock: closing a deleted file frees its blocks, which takes time.
+    /// Returns the replaced entry so that it is dropped outside the lock: closing a deleted file
+    /// frees its blocks, which is slow.
     fn put(&mut self, stream: Stream, number: u32, entry: Option<Entry>) -> Option<Entry> {
         let is_open = entry.as_ref().is_some_and(|entry| entry.open.is_some());
         let old = match entry {
@@ -105,7 +107,7 @@ impl Catalog {
         }
     }
 
-    /// Adds a segment that is not open, or replaces what is known of one and closes it.
+    /// Adds a closed segment, or replaces an existing segment's metadata and closes it.
     pub(super) fn insert_closed(&self, stream: Stream, number: u32, file: SegmentFile) {
         let entry = Entry {
             file,
@@ -134,13 +136,13 @@ impl Catalog {
         drop((replaced, closed));
     }
 
-    /// Returns whether the segment was there.
+    /// Returns whether the segment existed.
     pub(super) fn remove(&self, stream: Stream, number: u32) -> bool {
         let removed = self.inner.write().put(stream, number, None);
         removed.is_some()
     }
 
-    /// Changes what is known of a segment, if it still exists.
+    /// Updates a segment's metadata, if the segment still exists.
     pub(super) fn update(
         &self,
         stream: Stream,
@@ -216,7 +218,7 @@ impl Catalog {
         Some(inner.streams[stream.at()].get(&number)?.file.clone())
     }
 
-    /// `None`: nothing is known to be wrong. A segment that compaction has deleted counts as missing.
+    /// `None`: no known fault. A segment that compaction has deleted counts as missing.
     pub(super) fn fault(&self, stream: Stream, number: u32) -> Option<SegmentFault> {
         let file = self.file(stream, number);
         file.map_or(Some(SegmentFault::Missing), |file| file.fault)

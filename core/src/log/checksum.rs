@@ -1,5 +1,5 @@
-//! The checksum of everything in the log: CRC32C (Castagnoli), in hardware where possible. And the stamp of its
-//! batches.
+//! The checksum for everything in the log, CRC32C (Castagnoli), hardware-accelerated where
+//! possible; and the stamp on its batches.
 
 #[inline]
 pub(super) fn crc32c(bytes: &[u8]) -> u32 {
@@ -7,15 +7,17 @@ pub(super) fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
-/// Marks every batch and record written since one opening of the log. It is secret, and different for each opening.
+/// Marks every batch and record written since the log was opened. It is secret, and changes each
+/// time the log is opened.
 ///
-/// Secret, because recovery searches for headers among user bytes, and nobody must be able to upload bytes that pass
-/// for one. Different, because old bytes stay readable behind a cut tail.
+/// It is secret because recovery searches for headers among user data, and a client must not be
+/// able to upload bytes that look like one. It changes because old bytes remain readable beyond a
+/// truncated tail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Stamp(pub u64);
 
 impl Stamp {
-    /// `incarnation`: number of the opening.
+    /// `incarnation` counts how many times the log has been opened.
     pub(super) fn of(log_id: u64, incarnation: u32) -> Stamp {
         Stamp(xxhash_rust::xxh3::xxh3_64_with_seed(
             &incarnation.to_le_bytes(),

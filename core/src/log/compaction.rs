@@ -1,20 +1,25 @@
-//! Compaction: moves the live items out of segments with few of them, and deletes segments that nothing needs.
+//! Compaction: moves live items out of sparsely used segments and deletes segments that are no
+//! longer needed.
 //!
-//! Only payloads and chunk frames move, as `moved` records, into the blob stream. A meta segment stays as long as a
-//! group needs a vote, a truncation, a purge or an unpurged entry in it.
+//! Only payloads and chunk frames move, as `moved` records, into the blob stream. A meta segment is
+//! kept as long as a group needs a vote, a truncation, a purge or an unpurged entry in it.
 //!
 //! ```text
-//!   victim (sealed, little of it live) -> read and verify each live item -> append it as `moved` -> durable
-//!     -> compare-and-set its place -> ... a checkpoint of the places, durable, names nothing in it ... -> unlink
+//!   victim (sealed, mostly garbage) -> read and verify each live item -> append it as `moved` -> durable
+//!     -> compare-and-set its location -> ... no durable location checkpoint references the victim ... -> unlink
 //! ```
 //! Always true:
-//! * an item's old place stays readable until a durable checkpoint of the places names the new one;
-//! * a place changes only if it is still the one that was read: an item that was dropped or moved meanwhile stays so;
-//! * damaged bytes are never copied, because a new checksum would make them look intact. They keep their segment
-//!   until they are dropped;
-//! * a meta segment is deleted only if no group needs a record in it, and a later segment begins with standing records.
+//! * an item's old location stays readable until a durable checkpoint of the location index has the
+//!   new one;
+//! * a location is updated only if it is still the one that was read, so a concurrent drop or move
+//!   is not undone;
+//! * damaged data is never copied, because a new checksum would make it look intact. Its segment is
+//!   kept until the item is dropped;
+//! * a meta segment is deleted only if no group needs a record in it and a later segment begins
+//!   with standing records.
 //!
-//! Elsewhere: what is live (`engine::places`), when to compact and to checkpoint places (the node's housekeeping).
+//! Elsewhere: which items are live (`engine::places`), when to compact and to checkpoint locations
+//! (the node's housekeeping).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,12 +35,13 @@ use super::record::{self, Draft, Subject};
 use super::segment::{Segment, io_error, usable_length};
 use super::shared::{Shared, WrittenItems};
 
-/// Knows which items are live. The table of places does.
+/// Reports which items are live. Implemented by the location index.
 pub trait Liveness: Send + Sync {
     /// Bytes and number of the live items in a segment.
     fn live_in(&self, stream: Stream, segment: u32) -> (u64, u64);
     fn live_items(&self, stream: Stream, segment: u32) -> Result<Vec<(Item, Place)>, Cause>;
-    /// Changes the place of `item` from `from` to `to`. `false`: it is not `from` any more.
+    /// Changes the location of `item` from `from` to `to`. Returns `false` if it is no longer at
+    /// `from`.
     fn relocate(&self, item: &Item, from: Place, to: Place) -> Result<bool, Cause>;
 }
 
@@ -43,7 +49,7 @@ pub trait Liveness: Send + Sync {
 pub struct SegmentInfo {
     pub stream: Stream,
     pub number: u32,
-    /// Of the file.
+    /// The length of the file.
     pub length: u32,
     /// The current segment of its stream, or a spare.
     pub open: bool,
@@ -51,15 +57,15 @@ pub struct SegmentInfo {
     pub needed: bool,
 }
 
-/// Bytes that the live items of a segment take once they are moved, with the records around them. The records of
-/// small items are longer than the items. Without them a segment full of small items would look almost empty, and
-/// would be moved again and again.
+/// Bytes that a segment's live items will occupy once moved, including record overhead. For small
+/// items the overhead exceeds the data. Ignoring it would make a segment full of small items look
+/// almost empty, and it would be compacted over and over.
 pub(super) fn packed(live: &dyn Liveness, stream: Stream, segment: u32) -> u64 {
     let (bytes, items) = live.live_in(stream, segment);
     packed_len(bytes, items)
 }
 
-/// Bytes that so many items, of so many bytes in all, take with their records.
+/// The size of `items` items that total `bytes`, including record overhead.
 pub(crate) fn packed_len(bytes: u64, items: u64) -> u64 {
     bytes + items * (record::padded(0, 0) + batch::ROW + 7) as u64
 }
@@ -69,14 +75,15 @@ pub(crate) fn usable_len(segment: u64) -> u64 {
     segment.saturating_sub(u64::from(super::segment::FIRST_BATCH))
 }
 
-/// The longest record in a segment of this length. Up to so many bytes stay unused at its end.
+/// The longest record in a segment of this length. Up to this many bytes can remain unused at its
+/// end.
 pub(crate) fn longest_record(segment: u64) -> u64 {
     (super::options::MAX_RECORD as u64).min(segment / 2)
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Moved {
-    /// Number of items with a new place.
+    /// Number of items that were relocated.
     pub items: u64,
     /// Bytes of these items.
     pub bytes: u64,
@@ -84,7 +91,7 @@ pub struct Moved {
     pub damaged: Vec<(Item, String)>,
 }
 
-/// Items are moved in steps of about so many bytes, so that other writes do not wait for long.
+/// Items are moved in steps of about this many bytes, so that other writes do not wait long.
 const BYTES_PER_STEP: usize = 1 << 20;
 
 /// All segments, ascending.
@@ -116,8 +123,8 @@ fn is_deletable(shared: &Shared, stream: Stream, number: u32) -> bool {
     !info.open && !info.needed
 }
 
-/// See `Log::victims`. The live items must also leave room for one more record, because so much may stay unused at
-/// the end of any segment.
+/// See `Log::victims`. The live items must also leave space for one more record, because that much
+/// can remain unused at the end of any segment.
 pub(super) fn victims(
     shared: &Shared,
     live: &dyn Liveness,
@@ -148,7 +155,7 @@ pub(super) async fn empty(
 ) -> Result<Moved, LogError> {
     let places_failed = |cause: Cause| {
         LogError::io(
-            format!("looking for live items in {stream} segment {number}"),
+            format!("listing live items in {stream} segment {number}"),
             cause,
         )
     };
@@ -194,20 +201,21 @@ pub(super) async fn empty(
                 moved.bytes += payload.len() as u64;
             }
         }
-        // The table has the new places, and may call itself complete past them now.
+        // The location index has the new locations, so its completeness marker may now advance past
+        // them.
         drop(written.hold);
     }
     Ok(moved)
 }
 
-/// Queues frames or moved items. The receiver gets their places when they are settled.
+/// Queues frames or moved items. The receiver gets their locations once they are settled.
 pub(super) fn append_items(
     shared: &Arc<Shared>,
     drafts: Vec<Draft>,
 ) -> Result<oneshot::Receiver<Result<WrittenItems, LogError>>, LogError> {
     let (sender, receiver) = oneshot::channel();
     if drafts.is_empty() {
-        // Nobody can have dropped the receiver.
+        // The receiver cannot have been dropped yet.
         let _ = sender.send(Ok(WrittenItems {
             places: Vec::new(),
             hold: None,

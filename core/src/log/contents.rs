@@ -1,7 +1,7 @@
 //! Lists the items that were written to a sealed segment, from the tables of its batches. No payload is read.
 //!
-//! Always true: the list ends at the first batch that does not verify, so it may be incomplete. The caller knows how many live items
-//! to expect.
+//! Always true: the list ends at the first batch that fails verification, so it may be incomplete.
+//! The caller knows how many live items to expect.
 
 use super::batch::{self, BatchHeader, Row};
 use super::place::{Item, Position, Stream};

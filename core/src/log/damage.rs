@@ -1,7 +1,7 @@
-//! Damage: bytes that were durable and do not verify any more, and what it affects.
+//! Damage: data that was durable but no longer passes verification, and its scope.
 //!
 //! Always true:
-//! * damage is never taken for the end of the log, and never for "absent";
+//! * damage is never mistaken for the end of the log or for absent data;
 //! * its scope is the smallest one that is certain.
 
 use std::fmt;
@@ -11,10 +11,10 @@ use super::loss::LostSegment;
 use super::place::{Item, Position, Stream};
 use crate::ids::GroupId;
 
-/// What a damaged spot affects.
+/// The scope of a damaged region.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DamageScope {
-    /// Nothing: other records have the same facts, or they do not matter any more.
+    /// Nothing: the information is also in other records, or is no longer needed.
     Nobody,
     /// This node's copy of an item.
     Item(Item),
@@ -27,15 +27,15 @@ pub enum DamageScope {
         /// `None`: not known.
         term: Option<u64>,
     },
-    /// A group's vote. It does not matter if there is a later one.
+    /// A group's vote. Harmless if a later vote exists.
     Vote(GroupId),
-    /// The newest entries of a group are not certain.
+    /// A group's latest entries are uncertain.
     Tail(GroupId),
     /// Any group of this node, unless a later standing record has its state.
     AllGroups,
 }
 
-/// A damaged spot that recovery found.
+/// A damaged region found by recovery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
     pub stream: Stream,
@@ -68,25 +68,26 @@ pub struct StreamEnd {
     pub stream: Stream,
     /// Where new batches go.
     pub position: Position,
-    /// Bytes before the end that were written again, because they may only have been in the page cache.
+    /// Bytes before the end that were rewritten, because they may only have been in the page cache.
     pub rewritten: u64,
     /// Whether a torn tail was cut off here.
     pub torn: bool,
 }
 
-/// What recovery found.
+/// The result of recovery.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
     pub groups: Vec<(GroupId, LogState)>,
-    /// Damaged spots, in the order of the streams. `Log::group_damage` tells what still affects a group.
+    /// Damaged regions, in stream order. `Log::group_damage` reports which damage still affects a
+    /// group.
     pub damage: Vec<Damage>,
     /// Lost segments among those that recovery had to read. Which items they held is not known.
     pub lost: Vec<LostSegment>,
-    /// Files other than segments that were written again, a line each.
+    /// Files other than segments that were rewritten, one message each.
     pub repaired: Vec<String>,
     pub ends: Vec<StreamEnd>,
-    /// Payloads of truncated entries. The table of places may still have them, because their places are forgotten
-    /// after the truncation, and a crash may have come in between.
+    /// Payloads of truncated entries. They may still be in the location index, because their
+    /// locations are removed after the truncation and a crash may have occurred in between.
     pub truncated: Vec<FoundItem>,
     /// Bytes that recovery has read.
     pub scanned: u64,

@@ -1,10 +1,10 @@
-//! Finds and opens the segments of a log, and decides where recovery must begin to read.
+//! Finds and opens a log's segments, and determines where recovery must start reading.
 //!
 //! Always true:
-//! * a listing opens no segment, so the time of a start does not depend on how many there are;
-//! * a segment of another log, or under a wrong name, is never read as one of this log;
-//! * recovery begins at or before the first record that is still needed. If the standing records that tell its
-//!   position do not verify, recovery begins with the oldest segment.
+//! * listing opens no segment, so startup time does not depend on the number of segments;
+//! * a segment that belongs to another log or has the wrong name is never read as part of this log;
+//! * recovery starts at or before the first record that is still needed. If the standing records
+//!   that give its position fail verification, recovery starts at the oldest segment.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -72,7 +72,8 @@ pub(super) fn log_id(disk: &dyn Disk, dir: &Path, listing: &Listing) -> Result<u
 }
 
 fn header_page(file: &dyn File) -> io::Result<HeaderPage> {
-    // Read-ahead would bring space that was never written into the page cache, and the file system would then call it written.
+    // Read-ahead would pull unwritten space into the page cache, and the file system would then
+    // report it as written.
     file.expect_random_reads();
     let mut page = vec![0; FIRST_BATCH as usize];
     file.read_at(&mut page, 0)?;
@@ -82,7 +83,7 @@ fn header_page(file: &dyn File) -> io::Result<HeaderPage> {
 /// An open segment, and what its header says about the file.
 pub(super) struct InspectedSegment {
     pub segment: Segment,
-    /// The length of a file that is shorter than it was created.
+    /// The file's length, if it is shorter than when it was created.
     pub truncated_to: Option<u64>,
     pub header_damaged: bool,
 }
@@ -139,7 +140,7 @@ pub(super) fn open_segment(
         HeaderPage::Good(header) | HeaderPage::Half(header) => {
             if (header.stream, header.number) != (stream, number) {
                 let other = Segment::name(header.stream, header.number);
-                let what = format!("its header says that it is {other}");
+                let what = format!("its header identifies it as {other}");
                 return Err(OpenError::Foreign { path, what });
             }
             if header.log_id != log_id {
@@ -168,7 +169,8 @@ pub(super) fn open_segment(
     })
 }
 
-/// Writes a damaged header page again. The file name and the other segments have all its fields.
+/// Rewrites a damaged header page. All its fields can be derived from the file name and the other
+/// segments.
 pub(super) async fn repair_header(segment: &Segment, log_id: u64) -> Result<Damage, LogError> {
     let io = |error: io::Error| io_error("repairing the header of", &segment.path, error);
     let page = [segment.header(log_id).page()];
@@ -178,7 +180,8 @@ pub(super) async fn repair_header(segment: &Segment, log_id: u64) -> Result<Dama
     Ok(Damage::of_file(segment.stream, segment.number, what))
 }
 
-/// `at`, which is the start of a batch, or the first batch behind it if its segment is gone.
+/// Returns `at`, which is the start of a batch, or the first batch after it if its segment no
+/// longer exists.
 pub(super) fn first_batch_from(segments: &FileLengths, at: Position) -> Position {
     let wanted = at.max(Position::new(1, FIRST_BATCH));
     match segments.range(wanted.segment()..).next() {
@@ -204,8 +207,8 @@ pub(super) fn meta_start(
         let here = Position::new(*number, FIRST_BATCH);
         let segment = log_dir.open(Stream::Meta, *number)?.segment;
         match standing_at_start(log_dir, &segment)? {
-            // A spare, or its first batch is damaged. The standing records of an earlier segment begin further back,
-            // but are right, too.
+            // A spare segment, or its first batch is damaged. An earlier segment's standing records
+            // give an earlier start, which is also correct.
             None => continue,
             Some(Err(())) => break,
             Some(Ok(set)) => {
@@ -219,7 +222,8 @@ pub(super) fn meta_start(
     Ok(first_batch_from(meta, Position::ZERO))
 }
 
-/// The standing records at the start of a segment. `None`: there is no batch. `Err`: not all records verify.
+/// The standing records at the start of a segment. `None`: no batch. `Err`: some records fail
+/// verification.
 #[allow(clippy::type_complexity)]
 fn standing_at_start(
     log_dir: &LogDir<'_>,

@@ -1,4 +1,4 @@
-//! What a group sees of its log: entries, the log's state, and its damage.
+//! A group's view of its log: entries, log state and damage.
 
 use bytes::Bytes;
 
@@ -11,18 +11,18 @@ pub struct LogEntry {
     pub bytes: Bytes,
     /// Length of the inline payload, at the end of `bytes`.
     pub payload_len: u32,
-    /// The payload does not verify, so the entry must not be sent to another member. Only possible with
-    /// `EntryPart::Head`.
+    /// The payload fails verification, so the entry must not be sent to another replica. Only
+    /// possible with `EntryPart::Head`.
     pub payload_damaged: bool,
 }
 
-/// The part of an entry that must verify for a reader.
+/// The part of an entry that must pass verification for a given reader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EntryPart {
-    /// To send the entry to another member.
+    /// To send the entry to another replica.
     Whole,
-    /// To apply the entry, which does not look at the payload. So a damaged payload affects one object and not the
-    /// group.
+    /// To apply the entry. Apply does not read the payload, so a damaged payload affects one object
+    /// rather than the whole group.
     Head,
 }
 
@@ -45,20 +45,20 @@ pub struct LogState {
     pub vote: Option<Bytes>,
     /// Entries up to this one are purged.
     pub purged: Option<LogId>,
-    /// The newest entry, or the purge point if there is none.
+    /// The latest entry, or the purge point if the log is empty.
     pub last: Option<LogId>,
 }
 
-/// What damage took from a group's log, until it is repaired. Meanwhile the group must not vote on this node.
+/// Unrepaired damage in a group's log. Until it is repaired, this node must not vote in the group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct GroupDamage {
     /// The newest vote is lost: this node could vote twice in a term.
     pub vote_lost: bool,
     /// A truncation or unknown records are lost: the newest entries may differ from those that were acknowledged.
     pub tail_lost: bool,
-    /// Unpurged entries of which more than the payload does not verify, ascending.
+    /// Unpurged entries that are damaged outside their payload, ascending.
     pub entries: Vec<u64>,
-    /// Unpurged entries of which only the payload does not verify, ascending.
+    /// Unpurged entries in which only the payload is damaged, ascending.
     pub payloads: Vec<u64>,
 }
 

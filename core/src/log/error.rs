@@ -1,4 +1,4 @@
-//! Errors of the log, by what the caller can do.
+//! Log errors, classified by what the caller can do about them.
 
 use std::error::Error;
 use std::fmt;
@@ -7,40 +7,43 @@ use std::sync::Arc;
 use super::loss::LostSegment;
 use crate::ids::GroupId;
 
-/// Can be cloned, because one failed fsync fails every caller that waits.
+/// Cloneable, because one failed fsync fails every waiting caller.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LogError {
-    /// A write or an fsync failed. Nothing is known of what was not acknowledged. The process must exit and recover.
+    /// A write or fsync failed, so the state of unacknowledged data is unknown. The process must
+    /// exit and recover.
     #[error("the log has stopped: {0}")]
     Failed(Arc<str>),
     /// `close` was called, or the last handle was dropped.
     #[error("the log is closed")]
     Closed,
-    /// The disk has no room for the next segment. Frames and moved items get this at once, and the log goes on. Entries wait for room,
-    /// and get it only when the log is closed meanwhile.
+    /// The disk has no space for the next segment. Frames and moved items fail with this
+    /// immediately, and the log keeps running. Entries wait for space, and fail with this only if
+    /// the log is closed in the meantime.
     #[error("the disk is full")]
     Full,
-    #[error("a record of {len} bytes was refused, at most {max} are taken")]
+    #[error("record too large: {len} bytes, maximum is {max}")]
     TooLarge { len: usize, max: usize },
     /// The entry does not follow the last one of its group.
-    #[error("entry {index} of {group} was refused: {expected} comes next")]
+    #[error("entry {index} of {group} is out of order: expected {expected}")]
     OutOfOrder {
         group: GroupId,
         index: u64,
         expected: u64,
     },
     /// The entry was purged or truncated, or is not written yet.
-    #[error("{group} has no entry {index} here")]
+    #[error("{group} has no entry {index} on this node")]
     NoEntry { group: GroupId, index: u64 },
-    /// The entry was durable here and does not verify any more. Other members have it.
+    /// The entry was durable here but no longer passes verification. Other replicas have it.
     #[error("entry {index} of {group} is damaged: {what}")]
     EntryDamaged {
         group: GroupId,
         index: u64,
         what: Arc<str>,
     },
-    /// A file could not be read or written, or does not belong here. The log goes on, if it was open.
-    #[error("log I/O, {step}: {cause}")]
+    /// A file could not be read or written, or does not belong to this log. An open log keeps
+    /// running.
+    #[error("log I/O error while {step}: {cause}")]
     Io {
         step: Arc<str>,
         #[source]
@@ -52,8 +55,9 @@ pub enum LogError {
         segments: Arc<[LostSegment]>,
         groups: Arc<[GroupId]>,
     },
-    /// An intact record, batch or segment of a kind or version that only a newer program knows. Nothing was changed.
-    #[error("{place} holds {what}, which a newer minikv wrote; start that one")]
+    /// An intact record, batch or segment whose kind or version requires a newer minikv. Nothing
+    /// was changed.
+    #[error("{place} holds {what}, which a newer minikv wrote; run that version or a later one")]
     Newer { place: Arc<str>, what: Arc<str> },
 }
 
@@ -80,7 +84,8 @@ impl LogError {
     }
 }
 
-/// The error below another one, shared by all its clones. Two causes are equal if they have the same text.
+/// An error's underlying cause, shared by all its clones. Two causes are equal if their text is
+/// equal.
 #[derive(Clone, Debug)]
 pub struct Cause(Arc<dyn Error + Send + Sync>);
 
@@ -122,14 +127,15 @@ impl PartialEq for Cause {
 
 impl Eq for Cause {}
 
-/// Why an item could not be read at a place.
+/// Why an item could not be read from a location.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The bytes there do not verify, or belong to another item. Other members have the item.
+    /// The data fails verification or belongs to another item. Other replicas have the item.
     #[error("damaged: {0}")]
     Damaged(Arc<str>),
-    /// The segment was deleted, because compaction moved the item. Look up its place again, once.
-    #[error("the segment is gone")]
+    /// The segment was deleted because compaction moved the item. Look up the location again and
+    /// retry once.
+    #[error("the segment no longer exists")]
     Gone,
     /// The process cannot open the segment now. That says nothing about the item.
     #[error("cannot open the segment: {0}")]

@@ -1,8 +1,8 @@
 //! Compares the files of an open log with the segments that it should have.
 //!
-//! Recovery opens only the segments that it scans. This check reads the header of each of the others once, and notices files that
-//! are deleted, truncated or put back while the log is open. A deleted file that is still open has lost nothing yet, so it is
-//! written again from its descriptor.
+//! Recovery opens only the segments that it scans. This check reads each remaining segment's header
+//! once, and detects files that are deleted, truncated or restored while the log is open. A deleted
+//! file that is still open has lost no data yet, so it is recreated from its descriptor.
 //!
 //! Always true:
 //! * only the writer of a stream replaces its current segment;
@@ -31,11 +31,11 @@ use crate::ids::GroupId;
 /// The result of `Log::check_files`.
 #[derive(Clone, Debug, Default)]
 pub struct FileCheck {
-    /// Segments and segment headers that were damaged and have been written again.
+    /// Segments and segment headers that were damaged and have been rewritten.
     pub damage: Vec<Damage>,
-    /// Other files that were written again, a line each.
+    /// Other files that were rewritten, one message each.
     pub repaired: Vec<String>,
-    /// How many segments there are.
+    /// The total number of segments.
     pub segments: usize,
 }
 
@@ -48,14 +48,15 @@ impl Log {
         let mut checked = checked.map_err(|_| LogError::Closed)??;
         let is_suspect = |stream| self.shared.stream(stream).suspect.load(Ordering::Acquire) > 0;
         if Stream::ALL.into_iter().any(is_suspect) {
-            // A writer checks its file whenever it is asked for an fsync.
+            // A writer checks its file on every fsync request.
             self.sync().await?;
         }
         checked.damage.append(&mut self.shared.unreported.lock());
         Ok(checked)
     }
 
-    /// What is known to be wrong with a segment. One that compaction has deleted counts as missing. Does not touch the disk.
+    /// A segment's known fault, if any. A segment that compaction has deleted counts as missing.
+    /// Does not access the disk.
     pub fn segment_fault(&self, stream: Stream, number: u32) -> Option<LostSegment> {
         let fault = self.shared.segments.fault(stream, number)?;
         Some(LostSegment {
@@ -146,7 +147,7 @@ async fn check(shared: Arc<Shared>, max_headers: usize) -> Result<FileCheck, Log
         result.damage.extend(damage);
     }
     for name in shared.manifest.restore(&*shared.disk, &shared.dir).await? {
-        let line = format!("{name} was deleted or truncated; written again");
+        let line = format!("{name} was deleted or truncated and has been rewritten");
         result.repaired.push(line);
     }
     Ok(result)
@@ -162,7 +163,7 @@ async fn compare(
     let newest = known.last().map_or(0, |(number, _)| *number);
     for (number, file) in known {
         let length = listed.remove(&number);
-        // A read notes a truncation before a listing does.
+        // A read may detect a truncation before a listing does.
         let last_seen = match file.fault {
             Some(SegmentFault::Truncated { length }) => length,
             _ => file.length,
@@ -185,7 +186,7 @@ async fn compare(
             None => restore_or_forget(shared, stream, number).await,
         }
     }
-    // An operator has put these back.
+    // An operator has restored these files.
     for (number, length) in listed.range(..newest) {
         let file = SegmentFile::unchecked(*length);
         shared.segments.insert_closed(stream, *number, file);
@@ -205,7 +206,7 @@ async fn restore_or_forget(shared: &Shared, stream: Stream, number: u32) {
     }
 }
 
-/// Creates the file of a segment again from the first `used` bytes of its open descriptor.
+/// Recreates a segment's file from the first `used` bytes of its open descriptor.
 pub(super) async fn restore(
     shared: &Shared,
     open: &Segment,

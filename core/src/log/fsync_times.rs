@@ -1,7 +1,8 @@
-//! How long the fsyncs of the last minute took: what timeouts of a cluster follow.
+//! Tracks fsync latency over the last minute. Cluster timeouts are derived from it.
 //!
-//! Always true: the slowest twentieth does not count, nor does an fsync of over two seconds, however few there were besides. Such a disk
-//! hangs, which is no speed: the node is sick until it goes on. One stall must not change the timeouts for a minute.
+//! Always true: the slowest 5% are ignored, as is any fsync over two seconds, however few samples
+//! there are. Such a disk is stalled rather than slow, and the node is unhealthy until it recovers.
+//! One stall must not change the timeouts for a minute.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,24 +14,24 @@ use crate::env::clock::Instant;
 
 /// Two for each doubling of the duration, from microseconds to seconds.
 const BUCKETS: usize = 48;
-/// A window has so many of these intervals.
+/// The number of intervals in a window.
 const INTERVALS: usize = 6;
 const INTERVAL: Duration = Duration::from_secs(10);
-/// A longer one says nothing about the others.
+/// A longer fsync is a stall and says nothing about normal latency.
 const HANGS: Duration = Duration::from_secs(2);
-/// Between two looks at all buckets.
+/// Minimum time between scans of the buckets.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(250);
 
 type Counts = [u32; BUCKETS];
 
-/// See the head of this file.
+/// See the module documentation.
 pub(super) struct FsyncTimes {
     counts: [AtomicU32; BUCKETS],
     window: Mutex<Window>,
 }
 
 struct Window {
-    /// The counts at the beginnings of the last intervals. Never empty.
+    /// The counts at the start of each recent interval. Never empty.
     earlier: VecDeque<Counts>,
     interval_began: Instant,
     measured_at: Option<Instant>,
@@ -44,7 +45,7 @@ fn bucket_of(took: Duration) -> usize {
     (2 * exponent as usize + upper_half as usize).min(BUCKETS - 1)
 }
 
-/// The longest duration in a bucket, about.
+/// The approximate upper bound of a bucket.
 fn end_of(bucket: usize) -> Duration {
     let begin = 1 << (bucket / 2);
     let end = match bucket % 2 {
@@ -74,7 +75,8 @@ impl FsyncTimes {
         self.counts[bucket_of(took)].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// 19 of 20 fsyncs of the last minute took at most this long. Without any, the last known figure; zero if there was none.
+    /// The p95 fsync latency over the last minute. Without recent samples, the last known value, or
+    /// zero if there has never been one.
     pub(super) fn usual(&self, now: Instant) -> Duration {
         let mut window = self.window.lock();
         let is_recent = |at: Instant| now.since(at) < MEASURE_INTERVAL;
@@ -117,9 +119,9 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// What is measured is at most half as long again as what it took.
+    /// The reported duration overestimates the real one by at most about half.
     #[test]
-    fn a_measured_fsync_is_about_as_long_as_the_real_one() {
+    fn measured_fsync_time_approximates_the_real_one() {
         for micros in [2, 3, 90, 1_000, 47_000, 200_000, 500_000, 2_000_000] {
             let took = Duration::from_micros(micros);
             let measured = end_of(bucket_of(took));
@@ -130,14 +132,14 @@ mod tests {
         }
     }
 
-    /// One stall in hundreds of fsyncs is no slow disk. A disk that became slow is, and is forgotten a minute after it has become
-    /// fast again, but not because nobody writes.
+    /// One stall among hundreds of fsyncs does not make a disk slow. A real slowdown counts, and is
+    /// forgotten a minute after the disk recovers, but not merely because there are no writes.
     #[test]
-    fn the_last_minute_counts_without_its_outliers() {
+    fn latency_covers_the_last_minute_without_outliers() {
         let mut now = clock::now();
         let times = FsyncTimes::new(now);
         times.note(30_000 * MS);
-        assert_eq!(times.usual(now), Duration::ZERO, "it hung once");
+        assert_eq!(times.usual(now), Duration::ZERO, "a single stall is ignored");
         let mut after = |seconds: u64, fsyncs: &[(u32, Duration)]| {
             for (count, took) in fsyncs {
                 (0..*count).for_each(|_| times.note(*took));
@@ -151,7 +153,7 @@ mod tests {
         assert!(after(1, &[(300, MS), (1, 1_900 * MS)]) < 3 * MS);
         let slow = after(1, &[(20, 200 * MS)]);
         assert!((200 * MS..350 * MS).contains(&slow), "{slow:?}");
-        assert_eq!(after(300, &[]), slow, "nobody wrote");
+        assert_eq!(after(300, &[]), slow, "there were no writes");
         assert!(after(80, &[(10, MS)]) < 3 * MS);
     }
 }

@@ -1,8 +1,8 @@
 //! Old files stay readable, and the current writer still writes them byte for byte.
 //!
-//! `golden/*.hex` are segments of a small log with every kind of record, without the part that was never written.
-//! This file wrote them with `MINIKV_WRITE_GOLDEN=1`. A new format gets new files beside these. The old ones stay, and
-//! must stay readable.
+//! `golden/*.hex` are segments of a small log with every kind of record, omitting unwritten space.
+//! This file generates them with `MINIKV_WRITE_GOLDEN=1`. A new format adds new files; the old ones
+//! are kept and must remain readable.
 
 #![allow(clippy::unwrap_used)]
 
@@ -225,7 +225,7 @@ fn of_hex(text: &str) -> Vec<u8> {
 
 #[allow(
     clippy::disallowed_methods,
-    reason = "golden files lie in the source tree, not on a node"
+    reason = "golden files are in the source tree, not on a node"
 )]
 fn stored(name: &str, today: &[u8]) -> String {
     let path = golden(name);
@@ -236,14 +236,14 @@ fn stored(name: &str, today: &[u8]) -> String {
 }
 
 #[test]
-fn todays_writer_writes_the_golden_bytes() {
+fn current_writer_produces_the_golden_bytes() {
     for (name, today) in [("meta_v1.hex", meta()), ("blob_v1.hex", blob())] {
         assert_eq!(to_hex(&today), stored(name, &today), "{name}");
     }
 }
 
 #[test]
-fn todays_reader_reads_the_golden_files() {
+fn current_reader_reads_the_golden_files() {
     let disk = SimDisk::new(1);
     disk.plant_dir("/node/log").unwrap();
     for (stream, name, today) in [

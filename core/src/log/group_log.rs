@@ -4,13 +4,14 @@
 //!   purged | slots: first ............................ last
 //!          | on disk only ......... | cached: newest entries, some not durable yet
 //! ```
-//! Memory runs ahead of the disk: an entry can be read as soon as it is queued. A caller that needs it durable takes
-//! the entry's *ticket* and waits until the writer has settled it. A ticket belongs to one queued record. So after a
-//! truncation, a new entry at the same index has a ticket of its own.
+//! Memory runs ahead of the disk: an entry is readable as soon as it is queued. A caller that needs
+//! it to be durable takes the entry's *ticket* and waits until the writer has settled it. A ticket
+//! belongs to one queued record, so a new entry at the same index after a truncation has its own
+//! ticket.
 //!
 //! Always true:
-//! * slots have no gaps, and start behind the purge point;
-//! * known positions rise with the index;
+//! * slots have no gaps and start after the purge point;
+//! * known positions increase with the index;
 //! * an entry leaves the cache only after its position is known.
 
 use std::collections::VecDeque;
@@ -35,7 +36,7 @@ pub(super) struct Slot {
 impl Slot {
     /// Position of an entry that is not written yet.
     const QUEUED: Position = Position(u64::MAX);
-    /// An entry that was durable, and whose record damage has hidden.
+    /// An entry that was durable, but whose record cannot be found because of damage.
     pub(super) const LOST: Slot = Slot {
         position: Position::ZERO,
         head: 0,
@@ -81,7 +82,8 @@ pub(super) struct GroupLog {
     pub tail_lost: bool,
     /// Ticket of the job that was queued last for this group.
     pub last_ticket: u64,
-    /// Bytes of the entries that recovery found, and of those appended since: what a replay would read.
+    /// Bytes of the entries that recovery found plus those appended since, which is the amount a
+    /// replay would read.
     pub appended: u64,
     purged: Option<LogId>,
     first: u64,
@@ -90,9 +92,9 @@ pub(super) struct GroupLog {
     /// The newest entries: those of the last `cached.len()` slots.
     cached: VecDeque<Cached>,
     cached_bytes: usize,
-    /// Indexes of unpurged entries of which more than the payload is damaged.
+    /// Indexes of unpurged entries that are damaged outside their payload.
     damaged: Vec<u64>,
-    /// Indexes of unpurged entries of which only the payload is damaged.
+    /// Indexes of unpurged entries in which only the payload is damaged.
     damaged_payloads: Vec<u64>,
 }
 
@@ -163,7 +165,7 @@ impl GroupLog {
             .chain([*range.end()])
             .filter_map(|index| self.id(index))
         {
-            // The purge point may have the same leader as the entry behind it.
+            // The purge point may have the same leader as the entry after it.
             found.pop_if(|before| (before.term, before.node) == (id.term, id.node));
             found.push(id);
         }
@@ -209,7 +211,7 @@ impl GroupLog {
         lens.map(|len| len as u64).sum()
     }
 
-    /// Place of an entry's payload, once it is written.
+    /// The location of an entry's payload, once it is written.
     pub(super) fn place(&self, id: PayloadId) -> Option<Place> {
         let slot = self.slot(id.index)?;
         let named = self.id(id.index).is_some_and(|found| found.term == id.term);
@@ -220,7 +222,7 @@ impl GroupLog {
         })
     }
 
-    /// Index of the next entry. `None`: any behind the purge point.
+    /// Index of the next entry. `None`: any index after the purge point is allowed.
     pub(super) fn next(&self) -> Option<u64> {
         (!self.slots.is_empty()).then(|| self.range().end)
     }
@@ -449,7 +451,7 @@ impl GroupLog {
         dropped
     }
 
-    /// Drops entries up to and with `id`.
+    /// Drops entries up to and including `id`.
     pub(super) fn purge(&mut self, id: LogId) {
         if self.purged.is_some_and(|purged| purged.index >= id.index) {
             return;
@@ -541,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_is_refused() {
+    fn gap_in_entries_is_rejected() {
         let log = filled();
         assert!(log.check(&[entry(2, 10, 1), entry(2, 11, 1)]).is_ok());
         assert!(log.check(&[entry(2, 11, 1)]).is_err());
@@ -551,7 +553,7 @@ mod tests {
 
     /// The fsync of the old record says nothing about the new one.
     #[test]
-    fn an_entry_written_again_at_the_same_index_has_a_ticket_of_its_own() {
+    fn rewritten_entry_at_the_same_index_gets_a_new_ticket() {
         let mut log = filled();
         assert_eq!(log.ticket(9), Some(109));
         assert_eq!(log.truncate(8).len(), 2);
@@ -561,7 +563,7 @@ mod tests {
         assert_eq!(
             log.position(8),
             None,
-            "that was the place of the truncated one"
+            "that position belonged to the truncated entry"
         );
         log.placed(8, 200, &positions(1));
         assert_eq!(log.position(8), Some(Position::new(1, 4096)));
@@ -570,7 +572,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_has_a_place_leaves_the_cache() {
+    fn only_entries_with_a_position_are_evicted() {
         let mut log = filled();
         assert_eq!(log.evict_one(), None);
         log.placed(5, 105, &positions(1));
@@ -585,7 +587,7 @@ mod tests {
     }
 
     #[test]
-    fn purging_goes_past_the_end_when_a_checkpoint_was_installed() {
+    fn purge_can_pass_the_end_after_a_checkpoint_install() {
         let mut log = filled();
         log.purge(id(1, 6));
         assert_eq!(

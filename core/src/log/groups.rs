@@ -55,7 +55,7 @@ impl Log {
             .unwrap_or_default()
     }
 
-    /// What damage took from a group's log. The group must not vote here until it is repaired.
+    /// The damage in a group's log. This node must not vote in the group until it is repaired.
     pub fn group_damage(&self, group: GroupId) -> GroupDamage {
         self.shared
             .find(group)
@@ -63,8 +63,8 @@ impl Log {
             .unwrap_or_default()
     }
 
-    /// Queues entries. They must follow the last entry without a gap. An empty log takes any first index behind the
-    /// purge point.
+    /// Queues entries, which must follow the last entry without a gap. An empty log accepts any
+    /// first index after the purge point.
     pub fn append(&self, group: GroupId, entries: Vec<LogEntry>, ack: Ack) -> Result<(), LogError> {
         let Some(first) = entries.first().map(|entry| entry.id.index) else {
             ack(Ok(()));
@@ -105,7 +105,8 @@ impl Log {
         })
     }
 
-    /// Queues a vote. It is fsynced whatever the policy is, and overtakes entries of other groups.
+    /// Queues a vote. It is fsynced regardless of the policy, and overtakes entries of other
+    /// groups.
     pub fn save_vote(&self, group: GroupId, vote: Bytes, ack: Ack) -> Result<(), LogError> {
         let draft = Draft::new(Subject::Vote { group }, vote.clone(), Bytes::new());
         self.check_len(draft.len())?;
@@ -123,7 +124,8 @@ impl Log {
         })
     }
 
-    /// Drops the entries behind `after` (`None`: all). Returns their payloads, whose places must be forgotten.
+    /// Drops the entries after `after` (`None`: all). Returns their payloads, which must be removed
+    /// from the location index.
     pub fn truncate_after(
         &self,
         group: GroupId,
@@ -144,8 +146,8 @@ impl Log {
         Ok(dropped)
     }
 
-    /// Drops the entries up to `id`, this one included. `id` may lie behind the last entry: after the install of a
-    /// snapshot the log continues there.
+    /// Drops entries up to and including `id`. `id` may be past the last entry: after a snapshot is
+    /// installed, the log continues from there.
     pub fn purge(&self, group: GroupId, id: LogId, ack: Ack) -> Result<(), LogError> {
         let cell = self.shared.cell(group);
         let draft = Draft::new(Subject::Purge { group, id }, Bytes::new(), Bytes::new());
@@ -159,14 +161,15 @@ impl Log {
         self.push(&cell, draft, ack, GroupLog::clear)
     }
 
-    /// Declares the group's log repaired as it is now: other members have sent what damage took, or the operator has
-    /// accepted the loss. Purge or truncate damaged entries first: they stay damaged.
+    /// Declares the group's log repaired in its current state: other replicas have supplied the
+    /// lost data, or the operator has accepted the loss. Purge or truncate damaged entries first,
+    /// because they stay damaged.
     pub fn declare_repaired(&self, group: GroupId, ack: Ack) -> Result<(), LogError> {
         self.declare(group, false, ack)
     }
 
-    /// Declares the newest entries of the group lost, until `declare_repaired`. Call it before entries are given up,
-    /// so that a group does not look intact after a crash in between.
+    /// Marks the group's latest entries as lost until `declare_repaired`. Call it before discarding
+    /// entries, so that the group does not look intact after a crash in between.
     pub fn declare_tail_lost(&self, group: GroupId, ack: Ack) -> Result<(), LogError> {
         self.declare(group, true, ack)
     }
@@ -266,7 +269,7 @@ impl Log {
         }
     }
 
-    /// Place of the payload of an unpurged entry, once that is durable.
+    /// The location of an unpurged entry's payload, once it is durable.
     pub fn place_of(&self, id: PayloadId) -> Option<Place> {
         self.shared.find(id.group)?.with(|log| log.place(id))
     }

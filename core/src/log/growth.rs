@@ -1,12 +1,13 @@
-//! How long new segments are: short in a small log, longer as it grows.
+//! Chooses the length of new segments: short in a small log, longer as it grows.
 //!
-//! Each stream has a segment that is written and a spare, both reserved whatever the log holds. So they must be a small part of it,
-//! and still be long enough that a large log has few files and few changes of segment.
+//! Each stream has a current segment and a spare, both preallocated regardless of the log's size.
+//! They must be a small fraction of the log, yet long enough that a large log has few files and few
+//! segment switches.
 //!
 //! Always true:
-//! * a new segment is an eighth of the log at most, unless that is less than the first length;
-//! * none is shorter than an earlier one, up to the longest length. On a full disk the spare of the blob stream must take the live
-//!   items of whichever segment is emptied next.
+//! * a new segment is at most an eighth of the log, unless that is less than the initial length;
+//! * no segment is shorter than an earlier one, up to the maximum length. On a full disk, the blob
+//!   stream's spare must be able to hold the live items of whichever segment is compacted next.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct SegmentLengths {
@@ -14,16 +15,17 @@ pub(super) struct SegmentLengths {
     pub longest: u32,
 }
 
-/// The part of the log that a new segment is.
+/// A new segment is at most `1 / SHARE` of the log.
 const SHARE: u64 = 8;
 
 impl SegmentLengths {
-    /// Length of the next segment of either stream. `there`: lengths of the segments of both, without spares. Lengths double, so that
-    /// spares seldom have to be replaced by longer ones.
+    /// Length of the next segment of either stream. `there`: the lengths of both streams' existing
+    /// segments, excluding spares. Lengths double, so that spares rarely need to be replaced by
+    /// longer ones.
     pub(super) fn next(&self, there: impl Iterator<Item = u32>) -> u32 {
         let (mut bytes, mut before) = (0, 0);
         for length in there {
-            // In a large log the newest segments say it, and nobody looks at all the others.
+            // In a large log the newest segments decide, so the rest are never examined.
             if length >= self.longest {
                 return self.longest;
             }
@@ -44,7 +46,8 @@ mod tests {
 
     const MIB: u32 = 1 << 20;
 
-    /// An empty store takes little, a large one has segments of full length, and in between the reserved ones stay a small part.
+    /// An empty store uses little space, a large one has full-length segments, and in between the
+    /// preallocated segments stay a small fraction.
     #[test]
     fn segments_grow_with_the_log() {
         let lengths = SegmentLengths {
@@ -60,7 +63,8 @@ mod tests {
             there.push(next);
         }
         assert!(there.len() < 60, "{} files", there.len());
-        // Old data is gone, and the longest segments are left: each must fit into the spare.
+        // Old data has been deleted and only the longest segments remain. Each must fit into the
+        // spare.
         assert_eq!(lengths.next([64 * MIB].into_iter()), 64 * MIB);
     }
 

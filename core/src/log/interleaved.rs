@@ -1,8 +1,8 @@
-//! Callers, writer and keeper in many interleavings, by shuttle.
+//! Tests interleavings of callers, writer and keeper with shuttle.
 //!
-//! Each test is a small program in which the threads of a stream meet. Shuttle chooses the next thread at every lock
-//! and atomic. A thread that sleeps for ever fails the test as a deadlock. A failure prints the schedule that replays
-//! it.
+//! Each test is a small program in which a stream's threads interact. Shuttle chooses the next
+//! thread at every lock and atomic operation. A thread that sleeps forever fails the test as a
+//! deadlock. A failure prints the schedule that replays it.
 
 #![allow(clippy::unwrap_used)]
 
@@ -22,7 +22,7 @@ use super::record::{Draft, Subject};
 use super::spare::Spare;
 use crate::ids::GroupId;
 
-/// Random schedules, and as many that switch threads at few points only.
+/// The number of random schedules, and of schedules that switch threads at only a few points.
 const SCHEDULES: usize = 3_000;
 
 fn in_every_order(body: fn()) {
@@ -30,7 +30,7 @@ fn in_every_order(body: fn()) {
     shuttle::check_pct(body, SCHEDULES, 3);
 }
 
-/// The acknowledgements of all callers, in their order.
+/// All callers' acknowledgments, in the order received.
 type Acks = Arc<Mutex<Vec<(&'static str, u64, Result<(), LogError>)>>>;
 
 fn job(ticket: u64, name: &'static str, number: u64, acks: &Acks) -> Job {
@@ -82,8 +82,8 @@ struct Stream {
     acks: Acks,
 }
 
-/// Three callers, one of which waits for its job by ticket; then the queue closes. Returns what the callers have
-/// queued.
+/// Runs three callers, one of which waits for its job by ticket, then closes the queue. Returns the
+/// jobs that were queued.
 fn callers_and_writer(rounds: usize) -> (Arc<Stream>, Vec<(&'static str, u64)>) {
     let stream = Arc::new(Stream {
         queue: Queue::default(),
@@ -107,7 +107,8 @@ fn callers_and_writer(rounds: usize) -> (Arc<Stream>, Vec<(&'static str, u64)>) 
                 };
                 queued.push((name, number));
                 if name == "waiter" {
-                    // It must return at all: shuttle calls a thread that waits for ever a deadlock.
+                    // This only has to return: shuttle reports a thread that waits forever as a
+                    // deadlock.
                     let _ = block_on(stream.settled.wait(ticket));
                 }
             }
@@ -139,7 +140,7 @@ fn every_job_is_acknowledged_once_and_in_order() {
 }
 
 #[test]
-fn when_the_disk_fails_every_job_is_completed_too() {
+fn every_job_completes_after_a_disk_failure() {
     in_every_order(|| {
         let (stream, queued) = callers_and_writer(1);
         let acks = stream.acks.lock().unwrap();
@@ -150,7 +151,7 @@ fn when_the_disk_fails_every_job_is_completed_too() {
         names.sort_unstable();
         let mut queued = queued;
         queued.sort_unstable();
-        assert_eq!(names, queued, "each that was queued, once; no other");
+        assert_eq!(names, queued, "every queued job must complete exactly once");
         let first_failure = acks.iter().position(|(_, _, settled)| settled.is_err());
         let after = first_failure.map_or(&[][..], |at| &acks[at..]);
         assert!(
@@ -162,7 +163,7 @@ fn when_the_disk_fails_every_job_is_completed_too() {
 
 /// A vote may overtake entries of other groups, but not those of its own group.
 #[test]
-fn a_vote_stays_behind_what_its_group_queued() {
+fn vote_never_overtakes_jobs_of_its_own_group() {
     in_every_order(|| {
         let stream = Arc::new(Stream {
             queue: Queue::default(),
@@ -246,9 +247,10 @@ fn segments_follow_each_other_and_none_is_created_twice() {
     });
 }
 
-/// The keeper exchanges a spare for a longer one while the writer wants it. The file that it replaces is never written.
+/// The keeper replaces a spare with a longer one while the writer is waiting for it. The replaced
+/// file is never written.
 #[test]
-fn a_spare_is_exchanged_or_taken_but_never_both() {
+fn spare_is_replaced_or_taken_but_never_both() {
     struct File {
         number: u32,
         long: bool,

@@ -1,14 +1,16 @@
-//! A background task that creates segments before they are needed, keeps the ballast reserved, and watches the free
-//! space.
+//! A background task that creates segments ahead of time, maintains the reserved space, and
+//! monitors free space.
 //!
-//! The *ballast* is room for what must go on when the disk is full: the two spare segments, and a file that reserves
-//! one overlay budget for a checkpoint. Creating a segment blocks (its room is reserved, its header fsynced), so a
-//! writer does not do it.
+//! The reserved space (*ballast*) lets essential work continue when the disk is full. It consists
+//! of the two spare segments and a file that reserves one memtable budget for a checkpoint.
+//! Creating a segment blocks (its space is allocated and its header fsynced), so writers do not do
+//! it.
 //!
 //! Always true:
-//! * a full disk is no error: ordinary writes are not admitted any more, and the keeper tries again;
-//! * the spares grow with the log, because a full disk must still take what a larger store needs to delete;
-//! * any other failure of the disk ends the log, as in a writer.
+//! * a full disk is not an error: ordinary writes are no longer admitted, and the keeper retries;
+//! * the spares grow with the log, because a larger store needs more space to process deletes on a
+//!   full disk;
+//! * any other disk failure stops the log, as it does in a writer.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -29,8 +31,8 @@ use crate::env::clock;
 pub(super) async fn run(shared: Arc<Shared>) {
     let worked = AssertUnwindSafe(work(&shared)).catch_unwind().await;
     if let Err(panic) = worked {
-        // Without a keeper the writers would wait for segments for ever.
-        shared.fail(LogError::Failed("the keeper panicked".into()));
+        // Without a keeper, the writers would wait for segments forever.
+        shared.fail(LogError::Failed("the segment preallocation task panicked".into()));
         std::panic::resume_unwind(panic);
     }
 }
@@ -48,7 +50,8 @@ async fn work(shared: &Shared) {
         )
         .await;
     }
-    // What the last checkpoints left of a loan must not stay free while the server is stopped.
+    // Reserve the unused part of any checkpoint loan again, so that it does not stay free while the
+    // server is stopped.
     if shared.failure().is_none()
         && !shared.abandoned()
         && let Err(error) = reserve_overlay(shared)
@@ -70,13 +73,14 @@ pub(super) async fn maintain(shared: &Shared) -> Result<(), LogError> {
     update_room(shared)
 }
 
-/// Creates the spare of a stream if there is none. `false`: the disk is too full.
+/// Creates a stream's spare if it is missing. `false`: the disk is too full.
 async fn create_spare(shared: &Shared, stream: Stream, length: u32) -> Result<bool, LogError> {
     let state = shared.stream(stream);
     let Some(number) = state.spare.missing() else {
         return Ok(true);
     };
-    // A short spare is better than none: deletes go on with it, and free the room for a longer one.
+    // A short spare is better than none: it lets deletes continue, and they free the space for a
+    // longer one.
     for length in [length, shared.lengths.first] {
         let header = SegmentHeader {
             stream,
@@ -105,7 +109,7 @@ async fn lengthen_spare(shared: &Shared, stream: Stream, length: u32) -> Result<
         return Ok(true);
     }
     let space = shared.disk.space(&shared.dir);
-    let space = space.map_err(|error| io_error("looking for room in", &shared.dir, error))?;
+    let space = space.map_err(|error| io_error("checking free space in", &shared.dir, error))?;
     if space.free < u64::from(length) {
         return Ok(false);
     }
@@ -131,10 +135,10 @@ async fn lengthen_spare(shared: &Shared, stream: Stream, length: u32) -> Result<
     }
 }
 
-/// Nothing is known of a segment after such a failure, so the log ends.
+/// A segment's state is unknown after such a failure, so the log stops.
 fn not_made(shared: &Shared, header: SegmentHeader, error: io::Error) -> LogError {
     let path = shared.dir.join(Segment::name(header.stream, header.number));
-    LogError::Failed(io_error("making", &path, error).to_string().into())
+    LogError::Failed(io_error("creating", &path, error).to_string().into())
 }
 
 /// `false`: the disk is too full for all of it, or a checkpoint uses it.
@@ -148,7 +152,7 @@ fn reserve_overlay(shared: &Shared) -> Result<bool, LogError> {
 /// Bytes left in the reserved segments of a stream: the current one and the spare.
 pub(super) fn left_in(shared: &Shared, stream: Stream) -> u64 {
     let state = shared.stream(stream);
-    // The spare first: the writer counts it as its own before it takes it.
+    // Read the spare first: the writer counts it as its own before taking it.
     let spare = state.spare.peek(|spare| spare.map(|spare| spare.length));
     let left = u64::from(state.left.load(Ordering::Acquire)) + u64::from(spare.unwrap_or(0));
     match stream {
@@ -157,8 +161,8 @@ pub(super) fn left_in(shared: &Shared, stream: Stream) -> u64 {
     }
 }
 
-/// The part of the meta stream's room that is kept for votes, for the purges that free segments, and for what was admitted a moment
-/// ago and is not written yet.
+/// The part of the meta stream's space that is kept for votes, for the purges that free segments,
+/// and for writes that were just admitted but are not written yet.
 fn kept_for_votes(segment: u32) -> u64 {
     u64::from((segment / 16).max(1 << 20).min(segment / 4))
 }
@@ -167,7 +171,7 @@ pub(super) fn update_room(shared: &Shared) -> Result<(), LogError> {
     let space = shared
         .disk
         .space(&shared.dir)
-        .map_err(|error| io_error("looking for room in", &shared.dir, error))?;
+        .map_err(|error| io_error("checking free space in", &shared.dir, error))?;
     let room = Room {
         capacity: space.capacity,
         free: space.free,
@@ -183,7 +187,7 @@ pub(super) fn update_room(shared: &Shared) -> Result<(), LogError> {
             mark = room.soft_mark,
             ballast_whole = room.ballast_whole,
             admits_writes = room.above_soft_mark(),
-            "room on the disk"
+            "free disk space crossed the threshold for accepting writes"
         );
     }
     Ok(())

@@ -1,11 +1,12 @@
-//! The state of each group's log at the writer's position. *Standing records* are made from it: they open every meta
-//! segment, so that older segments are needed only for unpurged entries.
+//! The state of each group's log at the writer's position. *Standing records* are built from it.
+//! They start every meta segment, so that older segments are needed only for unpurged entries.
 //!
-//! The memory of a group (`group_log`) runs ahead of the writer. A standing record must not, or it would name entries
-//! that a crash can still take away. So the writer keeps a ledger of its own, in the order of the stream.
+//! A group's in-memory log (`group_log`) runs ahead of the writer. A standing record must not, or
+//! it would refer to entries that a crash could still lose. The writer therefore keeps its own
+//! ledger, in stream order.
 //!
 //! Always true:
-//! * a standing record says exactly what a replay of the stream up to it finds;
+//! * a standing record holds exactly the state that replaying the stream up to it produces;
 //! * `start` is the start of a batch at or before the record of the first unpurged entry;
 //! * a group's damage stays in its standing records until it is repaired.
 
@@ -25,7 +26,7 @@ const TAIL_LOST: u8 = 16;
 /// Fixed part of a standing record's head.
 const FIXED: usize = 80;
 
-/// Everything known of one group, except its entries.
+/// A group's complete log state, except its entries.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Standing {
     pub vote: Option<Bytes>,
@@ -138,8 +139,8 @@ impl Ledger {
                 match standing.last {
                     Some(last) if last.index > id.index => {
                         standing.first = standing.first.max(id.index + 1);
-                        // Not found: the entry was truncated, and the record of that is still queued. The old start
-                        // is still right.
+                        // Not found means that the entry was truncated and the truncation record is
+                        // still queued. The old start is still valid.
                         if let Some(start) = batch_of(group, standing.first) {
                             standing.start = standing.start.max(start);
                         }
@@ -151,7 +152,7 @@ impl Ledger {
                 self.groups.remove(&group);
             }
             Subject::Standing { group } => {
-                // Recovery refuses records of a newer version, so this one can be read.
+                // Recovery rejects records of a newer version, so this one can be decoded.
                 if let Some(record) = Standing::decode(head) {
                     let standing = self.groups.entry(group).or_default();
                     standing.vote_lost = record.vote_lost;
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_standing_record_survives_its_encoding() {
+    fn standing_record_round_trips() {
         let standing = Standing {
             vote: Some(Bytes::from_static(b"vote")),
             purged: Some(id(3)),
@@ -209,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ledger_follows_the_stream() {
+    fn ledger_follows_the_stream() {
         let mut ledger = Ledger::default();
         let none = |_, _| None;
         for (index, offset) in [(1, 100), (2, 100), (3, 200), (4, 300)] {

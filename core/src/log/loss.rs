@@ -20,20 +20,20 @@ use super::place::{Place, Position, Stream};
 use super::record;
 use super::segment::{FIRST_BATCH, Segment};
 
-/// What is wrong with a segment file as a whole.
+/// A fault that affects a segment file as a whole.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SegmentFault {
     Missing,
-    /// The file is shorter than it was created.
+    /// The file is shorter than when it was created.
     Truncated {
         length: u64,
     },
-    /// The file has its full length, but other contents. Says which.
+    /// The file has its full length but different contents, which the string describes.
     Overwritten(Arc<str>),
 }
 
 impl SegmentFault {
-    /// Whether the fault destroyed the record at this place of the segment.
+    /// Whether the fault destroyed the record at this location in the segment.
     pub fn affects(&self, place: Place) -> bool {
         match self {
             SegmentFault::Truncated { length } => {
@@ -65,17 +65,17 @@ impl fmt::Display for LostSegment {
     }
 }
 
-/// What a scan saw of one segment.
+/// A scan's findings for one segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ScannedSegment {
-    /// The length of a file that is shorter than it was created.
+    /// The file's length, if it is shorter than when it was created.
     pub truncated_to: Option<u64>,
     pub header_damaged: bool,
     pub has_batches: bool,
     pub sealed: bool,
 }
 
-/// What is known of one stream after its scan.
+/// The findings for one stream after its scan.
 pub(super) struct Evidence<'a> {
     pub stream: Stream,
     /// Every segment that exists, from the start of the scan on.
@@ -96,7 +96,8 @@ pub(super) struct Evidence<'a> {
 pub(super) struct Losses {
     /// Ascending.
     pub segments: Vec<LostSegment>,
-    /// The end of the stream is lost, and may have reached this segment. No later record says what it held.
+    /// The stream's tail is lost and may have extended to this segment. No later record describes
+    /// its contents.
     pub tail: Option<u32>,
 }
 
@@ -191,13 +192,13 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_among_needed_segments_is_a_loss_but_not_a_lost_tail() {
+    fn gap_among_needed_segments_is_a_loss_but_not_a_lost_tail() {
         let segments = [(3, SEALED), (5, OPEN), (6, SPARE)];
         assert_eq!(lost(&segments, (5, 9000)), (vec![4], None));
     }
 
     #[test]
-    fn a_newest_segment_that_is_missing_or_blank_is_a_lost_tail() {
+    fn missing_or_blank_newest_segment_is_a_lost_tail() {
         let missing = [(3, SEALED), (4, SEALED), (6, SPARE)];
         assert_eq!(lost(&missing, (4, 9000)), (vec![5], Some(5)));
         let blank = [(3, SEALED), (4, SEALED), (5, SPARE), (6, SPARE)];

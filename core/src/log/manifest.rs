@@ -9,7 +9,7 @@
 //!   one is durable;
 //! * the copies are stored beside the log directory, not in it, so they outlive the loss of the whole directory.
 //!
-//! Elsewhere: what recovery concludes from it (`loss`), the bytes (`docs/formats/log.md`).
+//! Elsewhere: how recovery uses it (`loss`), the on-disk format (`docs/formats/log.md`).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ use crate::env::disk::{Disk, Open};
 const MAGIC: [u8; 8] = *b"MINIKVLM";
 const VERSION: u8 = 1;
 const LENGTH: usize = 44;
-/// With what the file system needs for a new file.
+/// Includes the file system's overhead for a new file.
 const SPACE_FOR_A_COPY: u64 = 64 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,8 +40,8 @@ pub(super) struct Manifest {
     pub newest: [u32; 2],
     /// The standing records already account for the loss of any meta segment up to this one.
     pub accounted: u32,
-    /// First and last blob segment of the latest loss that came before their items were indexed. Every start scans those that exist,
-    /// in case they were put back. 0: none.
+    /// First and last blob segment of the latest loss that occurred before their items were
+    /// indexed. Every startup scans those that exist, in case they were restored. 0: none.
     pub unindexed: [u32; 2],
 }
 
@@ -51,11 +51,11 @@ enum DecodeError {
     Newer { version: u8 },
 }
 
-/// What the two copies hold.
+/// The result of reading both copies.
 pub(super) struct StoredManifest {
     /// `None`: the log is new, was written by a version without a manifest, or has lost both copies.
     pub manifest: Option<Manifest>,
-    /// What is wrong with each bad copy.
+    /// The fault of each bad copy.
     pub faults: Vec<String>,
 }
 
@@ -171,8 +171,8 @@ impl Manifest {
             .await
     }
 
-    /// `free_space`: called if the disk is full, which only a new copy or a copy-on-write file system notices. What it returns is
-    /// kept until the copy is written. `None`: it freed nothing.
+    /// `free_space` is called if the disk is full, which affects only a new copy or a copy-on-write
+    /// file system. Its result is held until the copy is written. `None`: it freed nothing.
     async fn write_with<Loan>(
         &self,
         disk: &dyn Disk,
@@ -185,7 +185,7 @@ impl Manifest {
             if written.as_ref().is_err_and(is_full)
                 && let Some(_loan) = free_space()
             {
-                // A new file, because nothing is known of the old one if its fsync failed.
+                // Use a new file, because the old one's state is unknown if its fsync failed.
                 written = create_copy(disk, &path, &bytes).await;
             }
             written.map_err(|error| io_error("writing", &path, error))?;
@@ -273,7 +273,7 @@ impl OpenManifest {
             .await
     }
 
-    /// Writes copies again that were deleted or truncated. Returns their names.
+    /// Rewrites copies that were deleted or truncated. Returns their names.
     pub(super) async fn restore(
         &self,
         disk: &dyn Disk,
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_or_other_length_is_detected() {
+    fn any_bit_flip_or_wrong_length_is_detected() {
         let good = EXAMPLE.encode();
         for bit in 0..LENGTH * 8 {
             let mut bad = good;

@@ -8,13 +8,14 @@ pub const FSYNC_BOUNDS: [f64; 12] = [
     0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2.0,
 ];
 
-/// What one stream has written since the log was opened.
+/// One stream's write statistics since the log was opened.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct StreamMetrics {
     pub batches: u64,
     pub records: u64,
     pub bytes: u64,
-    /// Writes with an fsync by duration: one count for each bound and one above all, not cumulative.
+    /// A histogram of fsync durations: one non-cumulative count per bound, plus one for everything
+    /// above.
     pub fsyncs: [u64; FSYNC_BOUNDS.len() + 1],
     /// Sum of their durations.
     pub fsync_seconds: f64,

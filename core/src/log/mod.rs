@@ -5,27 +5,30 @@
 //!           \--- append_frames, moved items -----------> blob queue -> blob writer -> blob-0000000001.seg, ...
 //!   readers <--- read(place, item), entries(group, ..) - page cache
 //! ```
-//! The **meta** stream has the Raft entries of all groups with their inline payloads, votes, truncations and purges.
-//! The **blob** stream has chunk frames and what compaction moves. Both have the same format, and each has its own
-//! writer and fsync, so that a metadata write does not wait behind large objects
-//! ([measured](../../../docs/decisions/log-writes.md)).
+//! The **meta** stream holds the Raft entries of all groups with their inline payloads, plus votes,
+//! truncations and purges. The **blob** stream holds chunk frames and items moved by compaction.
+//! Both use the same format. Each has its own writer and fsync, so that a metadata write does not
+//! wait behind large objects ([measured](../../../docs/decisions/log-writes.md)).
 //!
-//! A writer takes everything that is queued, writes it with one vectored write and one fdatasync, and acknowledges
-//! all of it (group commit). `append` never waits. Back-pressure is `admit`, which callers pass before they propose.
+//! A writer takes everything that is queued, writes it with one vectored write and one fdatasync,
+//! and acknowledges all of it (group commit). `append` never waits. Back-pressure comes from
+//! `admit`, which callers invoke before they propose.
 //!
-//! Always true (the file named has the reason):
+//! Always true (the named file explains why):
 //! * nothing is acknowledged before it is durable, and a failed fsync is never retried (`writer`);
-//! * a torn tail is cut, damage never is; what survives is fsynced again before it is used (`scan`, `recovery`);
-//! * damage affects only the object or the group that it touches (`replay`, `damage`);
-//! * a missing or truncated segment is never taken for the end of the log (`manifest`, `loss`, `file_check`);
+//! * a torn tail is truncated, but damage never is; surviving data is fsynced again before use
+//!   (`scan`, `recovery`);
+//! * damage affects only the object or group that it touches (`replay`, `damage`);
+//! * a missing or truncated segment is never mistaken for the end of the log (`manifest`, `loss`,
+//!   `file_check`);
 //! * the number of open files does not grow with the log (`catalog`);
 //! * a vote never waits behind large writes (`queue`);
-//! * a write is admitted only if the disk has room for it (`admission`, `keeper`);
-//! * what is reserved in advance is a small part of the log (`growth`);
-//! * a segment is deleted only when nothing needs it, and its readers finish first (`compaction`).
+//! * a write is admitted only if the disk has space for it (`admission`, `keeper`);
+//! * preallocated space is a small fraction of the log (`growth`);
+//! * a segment is deleted only when nothing needs it, and its readers can finish (`compaction`).
 //!
-//! Elsewhere: every byte on disk ([log.md](../../../docs/formats/log.md)), what entries mean (`group`), where an item
-//! lies now (`engine::places`), chunks (`chunk`).
+//! Elsewhere: the on-disk format ([log.md](../../../docs/formats/log.md)), the meaning of entries
+//! (`group`), an item's current location (`engine::places`), chunks (`chunk`).
 
 mod admission;
 mod ballast;

@@ -1,4 +1,4 @@
-//! The log as its callers see it: opening, items, room and compaction. See the header of `log`.
+//! The log's public API: opening, items, disk space and compaction. See the header of `log`.
 //!
 //! Elsewhere: entries, votes and purges of a group (`groups`).
 
@@ -33,8 +33,8 @@ use crate::env::task::{self, JoinHandle};
 use crate::env::{Env, clock};
 use crate::ids::{ChunkId, GroupId, PayloadId};
 
-/// Up to where, in each stream, the table of places has every item. Each position is the start of a durable batch.
-/// The table's manifest has a copy.
+/// The position in each stream up to which the location index has every item. Each position is the
+/// start of a durable batch. The index's manifest stores a copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CompleteUpTo {
     pub meta: Position,
@@ -70,9 +70,9 @@ impl Drop for Log {
 }
 
 impl Log {
-    /// Recovers the log in `dir`, or creates one, and starts its tasks. Calls `found` for every payload, frame and
-    /// moved item at or behind `complete`, except those of truncated entries. If an item comes twice, the later place
-    /// counts.
+    /// Recovers the log in `dir`, or creates one, and starts its tasks. Calls `found` for every
+    /// payload, frame and moved item at or after `complete`, except those of truncated entries. If
+    /// an item is reported twice, the later location wins.
     pub async fn open(
         env: &Env,
         dir: &Path,
@@ -82,10 +82,10 @@ impl Log {
     ) -> Result<(Arc<Log>, Recovered), LogError> {
         let disk = Arc::clone(&env.disk);
         disk.create_dir_all(dir)
-            .map_err(|error| io_error("making", dir, error))?;
+            .map_err(|error| io_error("creating", dir, error))?;
         let space = disk
             .space(dir)
-            .map_err(|error| io_error("looking at", dir, error))?;
+            .map_err(|error| io_error("checking free space in", dir, error))?;
         let lengths = options.segment_lengths(space.capacity);
         let options = LogOptions {
             overlay_budget: options.fitting_overlay(space.capacity),
@@ -162,7 +162,7 @@ impl Log {
             let writer = Writer::new(Arc::clone(&shared), segment, offset, sequence, ledger);
             task::spawn_thread(name, writer.run())
         });
-        // Before the first write, which would be refused without a ballast.
+        // Must precede the first write, which would be rejected without reserved space.
         let maintained = keeper::maintain(&shared).await;
         let keeper = task::spawn_thread("log-keeper", keeper::run(Arc::clone(&shared)));
         let log = Log {
@@ -170,18 +170,18 @@ impl Log {
             shared,
         };
         if let Err(error) = maintained {
-            // Whoever opened the log may remove its directory: no task writes there any more.
+            // Stop all tasks, so that the caller can safely remove the log's directory.
             return Err(log.close().await.err().unwrap_or(error));
         }
         Ok((Arc::new(log), opened.recovered))
     }
 
-    /// Writes what is queued, fsyncs, and ends the tasks. Later calls get `Closed`.
+    /// Writes everything queued, fsyncs, and stops the tasks. Later calls return `Closed`.
     pub async fn close(&self) -> Result<(), LogError> {
         self.shared.close_queues();
         let tasks = self.tasks.lock().take();
         if let Some(Tasks { writers, keeper }) = tasks {
-            // The keeper ends last: what is queued may need more segments.
+            // Stop the keeper last, because queued writes may need more segments.
             for writer in writers {
                 writer.await.map_err(|_| LogError::Closed)?;
             }
@@ -201,7 +201,8 @@ impl Log {
 
     // ---- items
 
-    /// Queues frames. The future returns their places when they are durable. Record these, then drop the hold.
+    /// Queues frames. The future returns their locations once they are durable. Record the
+    /// locations, then drop the hold.
     pub fn append_frames(
         &self,
         frames: Vec<Frame>,
@@ -228,8 +229,8 @@ impl Log {
         compaction::append_items(&self.shared, drafts)
     }
 
-    /// Writes payloads of entries that are not in this node's log: they came with another member's checkpoint, or
-    /// replace damaged ones. Returns as `append_frames` does.
+    /// Writes payloads of entries that are not in this node's log, because they came with another
+    /// replica's checkpoint or replace damaged ones. Returns the same as `append_frames`.
     pub async fn append_payloads(
         &self,
         payloads: Vec<(PayloadId, Bytes)>,
@@ -266,8 +267,9 @@ impl Log {
         self.shared.stream(stream).durable_end()
     }
 
-    /// Up to where the table of places is complete. It has the payloads of the entries that each group has applied,
-    /// and all items whose holds were dropped. Call this before the table's checkpoint begins.
+    /// The positions up to which the location index is complete. It has the payloads of each
+    /// group's applied entries, and all items whose holds were dropped. Call this before starting a
+    /// checkpoint of the index.
     pub fn complete_up_to(&self, applied: &[(GroupId, Option<u64>)]) -> CompleteUpTo {
         let mut meta = self.shared.stream(Stream::Meta).complete_up_to();
         let cells: Vec<_> = self
@@ -302,8 +304,8 @@ impl Log {
         self.shared.cached.load(Ordering::Relaxed)
     }
 
-    /// Makes everything queued so far durable, whatever the fsync policy. Call it before a checkpoint of the places,
-    /// which must not name records that are not durable.
+    /// Makes everything queued so far durable, regardless of the fsync policy. Call it before a
+    /// checkpoint of the location index, which must not reference records that are not durable.
     pub async fn sync(&self) -> Result<(), LogError> {
         let mut waiting = Vec::new();
         for stream in Stream::ALL {
@@ -323,21 +325,22 @@ impl Log {
         Ok(())
     }
 
-    // ---- room and health
+    // ---- disk space and health
 
     /// Waits until `bytes` more may be queued. Keep the permit until they are settled.
     pub async fn admit(&self, stream: Stream, bytes: usize) -> Result<Permit, LogError> {
         self.shared.admission.admit(stream, bytes).await
     }
 
-    /// Waits until a command of so many bytes may look for the leader of its group, on whichever node that is. This is no
-    /// permit for the log of this node. Keep it until the command is answered.
+    /// Waits until a command of this size may be routed to its group's leader, on any node. This is
+    /// not a permit for this node's log. Hold it until the command has a result.
     pub async fn admit_command(&self, bytes: usize) -> Result<Permit, LogError> {
         self.shared.admission.admit_command(bytes).await
     }
 
-    /// The room on the disk as of the last check, and in the reserved segments as of now: a burst of deletes may use these up between
-    /// two checks, and votes would then wait for a disk that nobody can free.
+    /// Free disk space as of the last check, and current space in the reserved segments. A burst of
+    /// deletes can exhaust those between checks, and votes would then wait for space that nothing
+    /// can free.
     pub fn room(&self) -> Room {
         let room = *self.shared.room.lock();
         Room {
@@ -347,14 +350,15 @@ impl Log {
         }
     }
 
-    /// The room on the disk now.
+    /// Measures free disk space now.
     pub fn measure_room(&self) -> Result<Room, LogError> {
         keeper::update_room(&self.shared)?;
         Ok(self.room())
     }
 
-    /// Call this before writing a checkpoint. On a full disk it frees the part of the ballast that is kept for that.
-    /// Keep the loan until the checkpoint is written. `None`: the disk has enough room.
+    /// Call this before writing a checkpoint. On a full disk, it frees the part of the reserved
+    /// space that is kept for checkpoints. Hold the loan until the checkpoint is written. `None`:
+    /// the disk has enough space.
     pub fn room_for_checkpoint(&self) -> Result<Option<OverlayLoan>, LogError> {
         self.space_for_checkpoint(u64::MAX)
     }
@@ -362,21 +366,21 @@ impl Log {
     /// As `room_for_checkpoint`, for a checkpoint that writes at most `bytes`.
     pub(crate) fn space_for_checkpoint(&self, bytes: u64) -> Result<Option<OverlayLoan>, LogError> {
         ballast::lend(&self.shared, bytes)
-            .map_err(|error| io_error("lending the ballast in", &self.shared.dir, error))
+            .map_err(|error| io_error("freeing reserved space in", &self.shared.dir, error))
     }
 
-    /// Bytes that the overlays may have: the setting, or less on a small disk.
+    /// The memtable budget in bytes: the configured value, or less on a small disk.
     pub fn overlay_budget(&self) -> u64 {
         self.shared.options.overlay_budget
     }
 
-    /// The disk is stalled: an fsync has not returned for two seconds. The node should transfer its leaderships until
-    /// it has.
+    /// Whether an fsync has been pending for two seconds. The node should give up leadership until
+    /// it completes.
     pub fn is_stalled(&self) -> bool {
         self.shared.is_stalled()
     }
 
-    /// How long an fsync of entries and votes takes: all but the slowest twentieth of the last minute. A disk that hangs does not count.
+    /// The p95 fsync latency of entries and votes over the last minute, excluding stalls.
     pub fn usual_fsync(&self) -> Duration {
         let times = &self.shared.stream(Stream::Meta).fsync_times;
         times.usual(clock::now())
@@ -404,8 +408,8 @@ impl Log {
         compaction::segments(&self.shared)
     }
 
-    /// Segments worth emptying, each with the bytes that its live items take elsewhere. Live items are at most
-    /// `max_live` (0 to 1) of the segment. Those with the fewest live bytes come first.
+    /// Segments worth compacting, each with the size that its live items will have once moved. Live
+    /// items make up at most `max_live` (0 to 1) of each segment. Sorted by live bytes, ascending.
     pub fn victims(&self, live: &dyn Liveness, max_live: f64) -> Vec<(SegmentInfo, u64)> {
         compaction::victims(&self.shared, live, max_live)
     }
@@ -420,7 +424,8 @@ impl Log {
         super::contents::list(&self.shared, stream, number)
     }
 
-    /// Moves the live items of a segment to the end of the blob stream, and gives `live` their new places.
+    /// Moves a segment's live items to the end of the blob stream, and reports their new locations
+    /// to `live`.
     pub async fn empty_segment(
         &self,
         stream: Stream,
@@ -430,8 +435,9 @@ impl Log {
         compaction::empty(&self.shared, stream, number, live).await
     }
 
-    /// Deletes a segment. Call it only after a durable checkpoint of the places names nothing in it. Current readers
-    /// keep their open file. `false`: the log still needs the segment, or it is gone.
+    /// Deletes a segment. Call it only once a durable checkpoint of the location index references
+    /// nothing in it. Current readers keep their open file. `false`: the log still needs the
+    /// segment, or it no longer exists.
     pub async fn unlink(&self, stream: Stream, number: u32) -> Result<bool, LogError> {
         compaction::unlink(&self.shared, stream, number).await
     }
@@ -450,6 +456,6 @@ impl Log {
         segment
             .ok()
             .flatten()
-            .expect("a test names a segment that is there")
+            .expect("the test names an existing segment")
     }
 }

@@ -12,23 +12,26 @@ pub enum FsyncPolicy {
     /// Before they are acknowledged. Only this keeps the promise "durable on 200".
     #[default]
     Always,
-    /// At least this often. A power cut may lose what was acknowledged since. Votes still wait for their fsync.
+    /// At least this often. A power failure may lose writes acknowledged since the last fsync.
+    /// Votes still wait for their fsync.
     Interval(Duration),
     /// Whenever the operating system does it. Votes still wait for their fsync.
     Never,
 }
 
-/// What recovery does when a lost segment held votes or unpurged entries.
+/// How recovery responds when a lost segment held votes or unpurged entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum IfRecordsLost {
-    /// Marks the affected groups as damaged and continues the log. Putting the segment back afterwards does not undo the loss.
+    /// Marks the affected groups as damaged and continues. Restoring the segment afterward does not
+    /// undo the loss.
     #[default]
     MarkGroups,
-    /// Fails with `LogError::SegmentsLost` and changes nothing, so that the segment can still be put back.
+    /// Fails with `LogError::SegmentsLost` and changes nothing, so that the segment can still be
+    /// restored.
     Fail,
 }
 
-/// The default is right for production.
+/// The defaults are suitable for production.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
     pub fsync: FsyncPolicy,
@@ -40,17 +43,19 @@ pub struct LogOptions {
     pub meta_batch_bytes: usize,
     /// The longest batch of the blob stream.
     pub blob_batch_bytes: usize,
-    /// Durable entries that stay in memory, over all groups.
+    /// Bytes of durable entries cached in memory, across all groups.
     pub cache_bytes: usize,
-    /// Bytes that the overlays may have before a checkpoint. The ballast has room for one such checkpoint.
+    /// Total memtable size that triggers a checkpoint. The reserved space can hold one such
+    /// checkpoint.
     pub overlay_budget: u64,
-    /// An idle writer appends an empty batch after this time, whose header covers the last acknowledged bytes, too.
+    /// After this much idle time, a writer appends an empty batch whose header records that the
+    /// last acknowledged bytes are durable.
     pub empty_batch_delay: Duration,
     /// The disk counts as stalled when its oldest unfinished fsync is older than this.
     pub stall_timeout: Duration,
-    /// Bytes of meta records on their way to the disk before `admit` makes callers wait.
+    /// Bytes of meta records in flight before `admit` makes callers wait.
     pub meta_queue_bytes: u32,
-    /// Bytes of chunk frames on their way to the disk before `admit` makes callers wait.
+    /// Bytes of chunk frames in flight before `admit` makes callers wait.
     pub blob_queue_bytes: u32,
     pub space_check_interval: Duration,
     /// Sealed segments that are kept open for reading.
@@ -103,19 +108,22 @@ impl LogOptions {
         }
     }
 
-    /// The overlays' budget on a file system of this capacity. On a small one, two budgets must not take most of the room.
+    /// The memtable budget on a file system of this capacity. On a small one, two budgets must not
+    /// take up most of the space.
     pub(super) fn fitting_overlay(&self, capacity: u64) -> u64 {
         self.overlay_budget.min(capacity / 64)
     }
 
-    /// Bytes of frames that may be queued on a file system of this capacity. They were admitted above the soft mark and must fit below
-    /// it, or they would take the room that deletes and compaction need.
+    /// Bytes of frames that may be queued on a file system of this capacity. They are admitted
+    /// above the soft mark and must fit below it, or they would use the space that deletes and
+    /// compaction need.
     pub(super) fn fitting_blob_queue(&self, capacity: u64) -> u32 {
         let fitting = u32::try_from(capacity / 32).unwrap_or(u32::MAX);
         self.blob_queue_bytes.min(fitting.max(4 << 20))
     }
 
-    /// Room that a new log reserves on a file system of this capacity: two segments of each stream, and one overlay.
+    /// Space that a new log reserves on a file system of this capacity: two segments per stream and
+    /// one memtable budget.
     pub fn room_for_new(&self, capacity: u64) -> u64 {
         4 * u64::from(self.segment_lengths(capacity).first) + self.fitting_overlay(capacity)
     }
@@ -132,9 +140,10 @@ impl LogOptions {
 mod tests {
     use super::*;
 
-    /// Half, because frames do not fill their segments, and the mark is seen a segment late.
+    /// The limit is half the soft mark, because frames do not fill their segments and crossing the
+    /// mark is noticed one segment late.
     #[test]
-    fn uploads_that_were_admitted_fit_on_a_small_disk() {
+    fn admitted_uploads_fit_on_a_small_disk() {
         let options = LogOptions::default();
         for capacity in (26..42).map(|power| 1u64 << power) {
             let segment = u64::from(options.segment_lengths(capacity).longest);

@@ -1,4 +1,4 @@
-//! Items, and places in the log where they lie.
+//! Items and their locations in the log.
 //!
 //! ```text
 //!   Position = segment number (32 bits) | offset in its file (32 bits)
@@ -8,7 +8,7 @@
 //! * no position is used for two records that were both acknowledged;
 //! * segment numbers start at 1, so position 0 means "nowhere".
 //!
-//! Elsewhere: the place that an item has now (`engine::places`), reading from a place (`reader`).
+//! Elsewhere: an item's current location (`engine::places`), reading from a location (`reader`).
 
 use std::fmt;
 
@@ -20,12 +20,12 @@ use crate::ids::{ChunkId, GroupId, PayloadId};
 pub enum Stream {
     /// Raft entries with inline payloads, votes, truncations, purges.
     Meta = 0,
-    /// Chunk frames, and what compaction moves.
+    /// Chunk frames, and items moved by compaction.
     Blob = 1,
 }
 
 impl Stream {
-    /// In the order of recovery.
+    /// In recovery order.
     pub const ALL: [Stream; 2] = [Stream::Meta, Stream::Blob];
 
     pub(super) fn of(byte: u8) -> Option<Stream> {
@@ -88,7 +88,7 @@ impl fmt::Debug for Position {
     }
 }
 
-/// The record that holds an item's bytes.
+/// The location of the record that holds an item's bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Place {
     pub stream: Stream,
@@ -102,7 +102,8 @@ impl Place {
     /// Length of the encoding.
     pub const ENCODED: usize = 13;
 
-    /// Stream, position, length; big-endian, so that the order of bytes is the order of places.
+    /// Encodes stream, position and length as big-endian, so that encoded locations sort in the
+    /// same order.
     pub fn encode(self) -> [u8; Place::ENCODED] {
         let mut out = [0; Place::ENCODED];
         out[0] = self.stream as u8;
@@ -111,7 +112,7 @@ impl Place {
         out
     }
 
-    /// `None`: these are not the bytes of a place.
+    /// `None`: the bytes are not a valid location.
     pub fn decode(bytes: &[u8]) -> Option<Place> {
         let (stream, rest) = bytes.split_first()?;
         let (position, len) = rest.split_first_chunk::<8>()?;
@@ -129,7 +130,8 @@ impl fmt::Display for Place {
     }
 }
 
-/// User bytes in the log. Replicated rows name items, and each node keeps their places for itself.
+/// User data in the log. Replicated rows reference items, and each node tracks their locations
+/// locally.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Item {
     /// The inline payload of an entry.
@@ -143,7 +145,7 @@ pub enum Item {
 }
 
 impl Item {
-    /// The group whose rows name it.
+    /// The group whose rows reference it.
     pub fn group(&self) -> GroupId {
         match self {
             Item::Payload(payload) => payload.group,
@@ -175,9 +177,9 @@ impl fmt::Display for Item {
 mod tests {
     use super::*;
 
-    /// The table of places has this encoding on disk.
+    /// The location index stores this encoding on disk.
     #[test]
-    fn a_place_survives_its_encoding_and_sorts_like_it() {
+    fn location_encoding_round_trips_and_preserves_order() {
         let early = Place {
             stream: Stream::Blob,
             position: Position::new(2, 4096),

@@ -1,15 +1,16 @@
-//! The queue in front of a writer, and how callers learn that their records are *settled*: durable, as far as the
-//! fsync policy asks for it.
+//! A writer's queue, and how callers learn that their records are *settled*, meaning as durable as
+//! the fsync policy requires.
 //!
-//! A job has a few finished records and a completion. The writer takes all jobs at once. Each job has a *ticket*, and
-//! tickets rise in the order in which jobs are written. So one number, the highest settled ticket, answers everybody
-//! who waits.
+//! A job consists of a few prepared records and a completion. The writer takes all jobs at once.
+//! Each job has a *ticket*, and tickets increase in write order, so a single number, the highest
+//! settled ticket, serves all waiters.
 //!
 //! Always true:
-//! * jobs are written in the order of their tickets;
-//! * a vote may overtake jobs of other groups (it has no ticket then), but never one of its own group;
+//! * jobs are written in ticket order;
+//! * a vote may overtake jobs of other groups (it then has no ticket), but never a job of its own
+//!   group;
 //! * every job completes exactly once: with `Ok` when its records are settled, or with an error;
-//! * a closed queue takes no job.
+//! * a closed queue accepts no jobs.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -25,14 +26,15 @@ use super::record::Draft;
 use super::shared::{Cell, WrittenItems};
 use crate::env::sync::{AtomicU64, AtomicWaker, Mutex};
 
-/// Called once when a job is settled, or has failed. It runs on the writer's thread, so it must return at once.
+/// Called once when a job is settled or has failed. It runs on the writer's thread, so it must not
+/// block.
 pub type Ack = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 
 pub(super) struct Job {
     /// 0: a vote that overtakes.
     pub ticket: u64,
     pub drafts: Vec<Draft>,
-    /// Fsync it whatever the policy is.
+    /// Fsync regardless of the policy.
     pub sync: bool,
     pub completion: Completion,
 }
@@ -47,7 +49,7 @@ impl Job {
     }
 }
 
-/// What happens when a job is settled.
+/// The action to take when a job is settled.
 pub(super) enum Completion {
     /// Entries of a group from index `first` on: their positions are stored in `cell`.
     Entries {
@@ -55,7 +57,7 @@ pub(super) enum Completion {
         first: u64,
         ack: Ack,
     },
-    /// Frames or moved items: the caller gets their places.
+    /// Frames or moved items: the caller gets their locations.
     Items(oneshot::Sender<Result<WrittenItems, LogError>>),
     Plain(Ack),
 }
@@ -109,8 +111,8 @@ impl Queue {
         Ok(ticket)
     }
 
-    /// Queues a vote, in front if no job of its group waits. `after`: the last ticket of the group. Returns what is
-    /// its last ticket now.
+    /// Queues a vote, at the front if its group has no queued job. `after` is the group's last
+    /// ticket. Returns the group's new last ticket.
     pub(super) fn push_vote(
         &self,
         after: u64,
@@ -173,7 +175,7 @@ impl Queue {
         self.inner.lock().closed.is_some()
     }
 
-    /// Takes no more jobs. Those that wait are still written.
+    /// Stops accepting jobs. Queued jobs are still written.
     pub(super) fn close(&self, why: LogError) {
         self.inner.lock().closed.get_or_insert(why);
         self.writer.wake();
@@ -200,7 +202,7 @@ impl Watermark {
         }
         let receiver = {
             let mut waiters = self.waiters.lock();
-            // Again under the lock, which `advance` takes after it has raised the number.
+            // Check again under the lock, which `advance` takes after raising the number.
             if self.settled.load(Ordering::Acquire) >= ticket {
                 return Ok(());
             }
@@ -218,7 +220,7 @@ impl Watermark {
         let before = self.settled.swap(ticket, Ordering::AcqRel);
         assert!(
             before <= ticket,
-            "the settled ticket went back from {before} to {ticket}"
+            "the settled ticket decreased from {before} to {ticket}"
         );
         let reached = {
             let mut waiters = self.waiters.lock();
@@ -267,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_overtakes_other_groups_but_not_its_own() {
+    fn vote_overtakes_other_groups_but_not_its_own() {
         let queue = Queue::default();
         let first = queue.push(job).unwrap();
         assert_eq!(order(&queue), [first]);

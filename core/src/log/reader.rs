@@ -1,9 +1,10 @@
 //! Reads and verifies items and entries.
 //!
 //! Always true:
-//! * returned bytes match their checksum, lie at their own position, and belong to the item or entry that was asked
-//!   for;
-//! * the calling thread never waits for the device: bytes that are not in the page cache are read on another thread;
+//! * returned bytes match their checksum, were read from the position recorded in their header, and
+//!   belong to the requested item or entry;
+//! * the calling thread never waits for the device: data that is not in the page cache is read on
+//!   another thread;
 //! * a segment stays readable during a read, even if it is deleted.
 
 use std::io;
@@ -23,7 +24,7 @@ use super::shared::Shared;
 use crate::env::task;
 use crate::ids::GroupId;
 
-/// Entries that lie close together are read with one call, up to this length.
+/// Nearby entries are read with one call, up to this length.
 const SPAN: u32 = 256 << 10;
 
 /// Opens a segment without blocking the thread. `None`: it does not exist.
@@ -114,21 +115,21 @@ fn verify(bytes: Bytes, place: Place, item: &Item) -> Result<Bytes, ReadError> {
     crate::planted!("misdirected-read-not-noticed" => return verify_without_address(bytes, place));
     let damaged = |what: &str| ReadError::Damaged(format!("{item} at {place}: {what}").into());
     let header = RecordHeader::decode(&bytes, place.position)
-        .map_err(|_| damaged("the record's header does not verify"))?;
+        .map_err(|_| damaged("the record header is corrupt"))?;
     if header.subject.item() != Some(*item) {
-        return Err(damaged("another item lies there"));
+        return Err(damaged("the record belongs to another item"));
     }
     if header.payload_len != place.len || bytes.len() != HEADER + place.len as usize {
-        return Err(damaged("its length is another"));
+        return Err(damaged("length mismatch"));
     }
     let payload = bytes.slice(HEADER..);
     if crc32c(&payload) != header.payload_crc {
-        return Err(damaged("its bytes do not verify"));
+        return Err(damaged("checksum mismatch"));
     }
     Ok(payload)
 }
 
-/// The segment of a place, and the length of its record.
+/// The segment that holds a location, and the length of the record.
 async fn find(shared: &Arc<Shared>, place: Place) -> Result<(Arc<Segment>, usize), ReadError> {
     within(
         open(shared, place.stream, place.position.segment()).await,
@@ -149,10 +150,10 @@ fn within(
     });
     let segment = segment?.ok_or(ReadError::Gone)?;
     let len = HEADER + place.len as usize;
-    // The table of places may be damaged, too.
+    // The location index may be damaged too.
     if u64::from(place.position.offset()) + len as u64 > u64::from(segment.length) {
         return Err(ReadError::Damaged(
-            format!("{place} ends behind its segment").into(),
+            format!("{place} extends past the end of its segment").into(),
         ));
     }
     Ok((segment, len))
@@ -231,7 +232,7 @@ pub(super) async fn entries(
     let mut entries = Vec::with_capacity(wanted.len());
     for is_last in [false, true] {
         match read_entries(shared, group, wanted, part, &mut entries).await {
-            // Read twice before it counts as damaged: a device may also misread.
+            // Read twice before reporting damage, because a device can return a transient bad read.
             Err(_) if entries.is_empty() && !is_last => {}
             Err(error) if entries.is_empty() => return Err(error),
             _ => break,
@@ -297,7 +298,7 @@ fn len(one: &OnDisk) -> u32 {
     HEADER as u32 + one.slot.payload + one.slot.head
 }
 
-/// How many of the first entries lie so close together that one read is cheaper than several.
+/// How many of the leading entries are close enough together that one read is cheaper than several.
 fn spanned(wanted: &[OnDisk]) -> usize {
     let Some(first) = wanted.first().map(|one| one.slot.position) else {
         return 0;
@@ -310,13 +311,13 @@ fn spanned(wanted: &[OnDisk]) -> usize {
         }
         let span = at.offset() - first.offset() + len(one);
         useful += len(one);
-        // At least a quarter of what is read must be wanted.
+        // At least a quarter of the bytes read must be useful.
         useful == len(one) || (span <= SPAN && useful >= span / 4)
     });
     near.count().max(1)
 }
 
-/// Whether an entry is intact on the disk. It does not look into the cache.
+/// Whether an entry is intact on disk. Bypasses the cache.
 pub(super) async fn is_whole(
     shared: &Arc<Shared>,
     group: GroupId,
@@ -342,20 +343,20 @@ fn verify_entry(
     part: EntryPart,
 ) -> Result<LogEntry, &'static str> {
     let header = RecordHeader::decode(record, one.slot.position)
-        .map_err(|_| "its header does not verify")?;
+        .map_err(|_| "its header is corrupt")?;
     let subject = Subject::Entry { group, id: one.id };
     if header.subject != subject
         || (header.payload_len, header.head_len) != (one.slot.payload, one.slot.head)
     {
-        return Err("another record lies there");
+        return Err("another record is stored at its position");
     }
     let (payload, head) = record[HEADER..].split_at(header.payload_len as usize);
     if crc32c(head) != header.head_crc {
-        return Err("its command does not verify");
+        return Err("checksum mismatch in its command");
     }
     let payload_damaged = crc32c(payload) != header.payload_crc;
     if payload_damaged && part == EntryPart::Whole {
-        return Err("its payload does not verify");
+        return Err("checksum mismatch in its payload");
     }
     Ok(LogEntry {
         id: one.id,
@@ -365,10 +366,10 @@ fn verify_entry(
     })
 }
 
-/// Planted bug: checksums cover the bytes, but not which item they belong to and where they lie.
+/// Planted bug: checksums cover the data, but not its item or position.
 #[cfg(feature = "planted")]
 fn verify_without_address(bytes: Bytes, place: Place) -> Result<Bytes, ReadError> {
-    let bad = || ReadError::Damaged(format!("{place}: a record does not verify").into());
+    let bad = || ReadError::Damaged(format!("{place}: the record is corrupt").into());
     let position = super::record::claimed_position(&bytes).ok_or_else(bad)?;
     let header = RecordHeader::decode(&bytes, position).map_err(|_| bad())?;
     let payload = bytes.slice(HEADER..);

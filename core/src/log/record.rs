@@ -3,17 +3,19 @@
 //! ```text
 //!   | header, 72 bytes | payload | head | zeros to a multiple of 8 |
 //! ```
-//! The *payload* has user bytes (an inline object, a chunk frame). The *head* has what the log or a group must
-//! understand (a command, a vote). Header, head and payload have a checksum each, because a damaged payload affects
-//! one object, and a damaged head one group. The payload comes first: it starts at a fixed distance from the record's
-//! place and is read with one call.
+//! The *payload* holds user data (an inline object, a chunk frame). The *head* holds data that the
+//! log or a group must interpret (a command, a vote). Header, head and payload each have a
+//! checksum, because a damaged payload affects one object, whereas a damaged head affects a group.
+//! The payload comes first, so it is at a fixed offset from the record's location and can be read
+//! with one call.
 //!
 //! Always true:
-//! * a record is valid only if header, head and payload verify, the position is its own, and the stamp is that of its
-//!   batch;
-//! * callers compute the checksums of head and payload. The writer adds position and stamp, and sums up 68 bytes.
+//! * a record is valid only if header, head and payload pass verification, its recorded position is
+//!   its actual position, and its stamp matches its batch;
+//! * callers compute the checksums of head and payload. The writer adds position and stamp, and
+//!   checksums only 68 bytes.
 //!
-//! Elsewhere: every byte ([log.md](../../../docs/formats/log.md)).
+//! Elsewhere: the on-disk format ([log.md](../../../docs/formats/log.md)).
 
 use bytes::Bytes;
 
@@ -26,7 +28,7 @@ pub(super) const HEADER: usize = 72;
 pub(super) const VERSION: u8 = 1;
 const MAGIC: u16 = 0x524B; // "KR"
 
-/// Names an entry of a group's log.
+/// Identifies an entry in a group's log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LogId {
     /// Term of the leader that proposed the entry.
@@ -51,7 +53,7 @@ pub(super) enum Subject {
     },
     /// 4: entries up to this one are not needed any more.
     Purge { group: GroupId, id: LogId },
-    /// 5: everything known of a group at this point, except its entries. Head: `ledger::Standing`.
+    /// 5: a group's complete state at this point, except its entries. Head: `ledger::Standing`.
     Standing { group: GroupId },
     /// 6: a chunk frame. Payload: its bytes.
     Frame { chunk: ChunkId, frame: u32 },
@@ -262,9 +264,9 @@ pub(super) struct RecordHeader {
 /// Why bytes are not a record header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum NotARecord {
-    /// They do not verify, or belong to another position.
+    /// They fail verification, or belong to another position.
     Bad,
-    /// They verify, and only a newer program knows this kind or version.
+    /// They pass verification, but the kind or version requires a newer minikv.
     Newer { kind: u8, version: u8 },
 }
 
@@ -293,7 +295,7 @@ impl RecordHeader {
         out
     }
 
-    /// Reads the header of the record that should lie at `position`.
+    /// Decodes the record header expected at `position`.
     pub(super) fn decode(bytes: &[u8], position: Position) -> Result<RecordHeader, NotARecord> {
         let Some(bytes) = bytes.first_chunk::<HEADER>() else {
             return Err(NotARecord::Bad);
@@ -406,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_survives_its_encoding() {
+    fn every_record_kind_round_trips() {
         let position = Position::new(4, 8192);
         for subject in subjects() {
             let draft = Draft::new(
@@ -420,13 +422,13 @@ mod tests {
             assert_eq!(
                 RecordHeader::decode(&header.encode(), position.plus(8)),
                 Err(NotARecord::Bad),
-                "a record read at another position than its own is not believed"
+                "a record read at the wrong position must be rejected"
             );
         }
     }
 
     #[test]
-    fn any_flipped_bit_of_a_header_is_noticed() {
+    fn any_bit_flip_in_a_header_is_detected() {
         let position = Position::new(4, 8192);
         for subject in subjects() {
             let good = Draft::new(subject, Bytes::new(), Bytes::new())
@@ -442,7 +444,7 @@ mod tests {
 
     /// A record of a future kind is intact: it is not damage, and must not be cut as a torn tail either.
     #[test]
-    fn an_unknown_kind_or_version_is_not_damage() {
+    fn unknown_kind_or_version_is_not_damage() {
         let position = Position::new(4, 8192);
         let mut bytes = Draft::new(
             Subject::Vote { group: GroupId(0) },

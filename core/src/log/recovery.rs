@@ -2,24 +2,27 @@
 //!
 //! ```text
 //!   list segments -> find where to begin -> scan and replay -> look for lost segments
-//!     -> write the intact records behind D again, fsync -> name the unused segments again, fsync
+//!     -> rewrite the intact records after D, fsync -> rename the unused segments, fsync
 //!     -> append an opening batch (a new incarnation; meta: with standing records), fsync -> write the manifest -> return
 //! ```
-//! D is the durable end: everything before it was fsynced (see `scan`). After a process kill the bytes behind D may
-//! only be in the page cache, and a later power cut would lose them. So they are written again and fsynced before
-//! they are used, returned or applied.
+//! D is the durable end: everything before it was fsynced (see `scan`). After a process kill, the
+//! bytes after D may exist only in the page cache, and a later power failure would lose them. They
+//! are therefore rewritten and fsynced before they are used, returned or applied.
 //!
-//! The opening batch marks the cut. A reader that expects a record and finds a batch of a higher incarnation knows
-//! that recovery ended there. Old bytes behind it have an older stamp and are never valid again.
+//! The opening batch marks the truncation point. A reader that expects a record and finds a batch
+//! with a higher incarnation knows that recovery ended there. Old bytes after it have an older
+//! stamp and never become valid again.
 //!
 //! Always true:
-//! * recovery may crash at any operation and run again: it writes the same bytes to the same places, or one batch
-//!   behind the last intact record;
+//! * recovery may crash at any operation and run again: it writes the same bytes to the same
+//!   positions, or one batch after the last intact record;
 //! * it never writes before D;
-//! * it changes nothing until both streams are scanned, so a log that it refuses stays as it was;
-//! * the manifest accounts for a loss only after the standing records that mark the affected groups are durable.
+//! * it changes nothing until both streams are scanned, so a log that it rejects is left untouched;
+//! * the manifest accounts for a loss only after the standing records that mark the affected groups
+//!   are durable.
 //!
-//! Elsewhere: the segments (`discover`), the scan (`scan`, `replay`), lost segments (`loss`), appending again (`resume`).
+//! Elsewhere: the segments (`discover`), the scan (`scan`, `replay`), lost segments (`loss`),
+//! resuming appends (`resume`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -45,7 +48,7 @@ use crate::env::disk::{Disk, Open};
 use crate::ids::GroupId;
 
 pub(super) struct RecoveredLog {
-    /// It is durable.
+    /// Already durable.
     pub manifest: Manifest,
     /// Without the spares.
     pub segments: Vec<(Stream, u32, SegmentFile)>,
@@ -58,13 +61,13 @@ pub(super) struct RecoveredLog {
     pub items: Vec<FoundItem>,
 }
 
-/// Where recovery works.
+/// The log directory being recovered.
 pub(super) struct LogDir<'a> {
     pub disk: &'a dyn Disk,
     pub dir: &'a Path,
     pub log_id: u64,
     pub lengths: SegmentLengths,
-    /// Of the next segment.
+    /// The length of the next segment.
     pub segment_bytes: u32,
 }
 
@@ -97,7 +100,8 @@ pub(super) struct ScannedStream {
     pub losses: Losses,
 }
 
-/// Recovers the log in `dir`, or creates one. The table of places has the items before `complete`.
+/// Recovers the log in `dir`, or creates one. The location index already has the items before
+/// `complete`.
 pub(super) async fn recover(
     disk: &dyn Disk,
     dir: &Path,
@@ -151,7 +155,7 @@ pub(super) async fn recover(
         damage: [replayed.damage, replayed_blob.damage].concat(),
         lost: [&meta.losses.segments[..], &blob.losses.segments[..]].concat(),
         repaired: faults
-            .map(|fault| format!("{fault}; written again"))
+            .map(|fault| format!("{fault} and has been rewritten"))
             .collect(),
         ends: Vec::new(),
         truncated: replayed.truncated,
@@ -260,8 +264,8 @@ fn scan(
     Ok((scanned, replayed))
 }
 
-/// Looks for blob segments that were lost before they were indexed, and have been put back since the index moved past them. Returns
-/// their items, and the segments that are still lost.
+/// Scans blob segments that were lost before being indexed and were restored after the index moved
+/// past them. Returns their items, and the segments that are still lost.
 fn scan_unindexed(
     log_dir: &LogDir<'_>,
     manifest: &Manifest,
@@ -294,12 +298,13 @@ fn scan_unindexed(
     Ok((items, still_lost))
 }
 
-/// When the table of places was written, a durable batch began at `complete`.
+/// When the location index was written, a durable batch began at `complete`.
 fn ends_before(end: &ScanEnd, complete: Position) -> bool {
     complete > Position::ZERO && end.position <= complete
 }
 
-/// Scans and replays a stream from `start`, or from an earlier position if there is no valid batch behind `start`.
+/// Scans and replays a stream from `start`, or from an earlier position if no valid batch follows
+/// `start`.
 fn replay(
     log_dir: &LogDir<'_>,
     stream: Stream,
@@ -308,9 +313,9 @@ fn replay(
     complete: Position,
 ) -> Result<(ScanEnd, ReplayResult), LogError> {
     let mut earlier: Vec<u32> = match stream {
-        // The state of the groups needs everything.
+        // Group state requires a full replay.
         Stream::Meta => files.keys().take(1).copied().collect(),
-        // Any batch tells the incarnation, and the whole stream may be terabytes.
+        // Any batch gives the incarnation, and the whole stream may be terabytes.
         Stream::Blob => files
             .range(..start.segment())
             .map(|(number, _)| *number)
@@ -347,7 +352,8 @@ fn oldest_segment_with_entries(replayed: &ReplayResult, files: &FileLengths, end
         if log.position(first).is_some() || has_unknown_records {
             return Some(found);
         }
-        // The first entries are nowhere, so they were in the last gap before the others, or in earlier ones.
+        // The first entries were not found, so they were in the last gap before the others, or in
+        // earlier gaps.
         let gap = (1..found).rfind(|number| !files.contains_key(number));
         Some(gap.unwrap_or(found))
     };
@@ -387,7 +393,7 @@ fn mark_affected_groups(
     affected
 }
 
-/// What the open log knows of each file. Most headers are left to `file_check`.
+/// The open log's metadata for each file. Most headers are left for `file_check` to verify.
 fn segment_files(
     log_dir: &LogDir<'_>,
     files: [FileLengths; 2],

@@ -1,10 +1,10 @@
-//! Replays the records of a stream: from the findings of a scan to groups and items.
+//! Replays a stream's records, turning scan results into group logs and items.
 //!
 //! Always true:
-//! * without damage, a replay from any batch on gives the same state as the writer's ledger had at the end;
-//! * after damage, either a later record has the lost fact (a vote after a vote, a standing record after anything),
-//!   or every group that it may concern is marked;
-//! * of a truncated entry only the payload is reported, so that its place can be forgotten.
+//! * without damage, a replay from any batch produces the final state of the writer's ledger;
+//! * after damage, either a later record supersedes the lost one (a vote after a vote, a standing
+//!   record after anything), or every group that may be affected is marked;
+//! * for a truncated entry, only the payload is reported, so that its location can be removed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -23,9 +23,9 @@ use crate::ids::{GroupId, PayloadId};
 
 struct Replayed {
     log: GroupLog,
-    /// Index, term and place of the entries with a payload, by index.
+    /// Index, term and location of each entry with a payload, sorted by index.
     payloads: VecDeque<(u64, u64, Place)>,
-    /// The same of truncated entries.
+    /// The same for truncated entries.
     truncated: Vec<(u64, u64, Place)>,
 }
 
@@ -47,7 +47,7 @@ struct StandingSet {
 pub(super) struct Replay {
     stream: Stream,
     start: Position,
-    /// The table of places has the items before this.
+    /// The location index already has the items before this position.
     complete: Position,
     groups: BTreeMap<GroupId, Replayed>,
     items: Vec<FoundItem>,
@@ -87,7 +87,7 @@ impl Replay {
         }
     }
 
-    /// Takes the next finding of the scan.
+    /// Processes the scan's next result.
     pub(super) fn take(&mut self, found: Found) -> Result<(), LogError> {
         match found {
             Found::Batch(header) => self.batch(&header),
@@ -116,7 +116,7 @@ impl Replay {
     }
 
     fn group(&mut self, group: GroupId) -> &mut Replayed {
-        // A group that is first found behind lost records may have had its vote and newest entries there.
+        // A group first seen after lost records may have had its vote and latest entries in them.
         let may_lack_records = self.unknown_to > Position::ZERO;
         self.groups.entry(group).or_insert_with(|| {
             let mut log = GroupLog::new(group);
@@ -289,8 +289,8 @@ impl Replay {
         self.found_standing(group);
     }
 
-    /// Takes the state of a standing record, which is right where the replay lacks records. Marks entries that the
-    /// replay did not find.
+    /// Adopts the state in a standing record, which is authoritative where the replay is missing
+    /// records. Marks entries that the replay did not find.
     fn standing(&mut self, group: GroupId, record: Standing, at: Position, behind_unknown: bool) {
         let replayed = self.group(group);
         replayed.log.vote = record.vote;
@@ -347,7 +347,7 @@ impl Replay {
             }
             Subject::Vote { group } => self.bad_vote(group, at),
             Subject::Standing { group } => self.bad_standing(group, at),
-            // The batch's table has all facts of these records.
+            // The batch table holds all the information in these records.
             Subject::Truncate { group, from, .. } => {
                 self.group(group).truncate(from);
                 self.note_damage(at, DamageScope::Nobody, "a truncation");
@@ -375,7 +375,7 @@ impl Replay {
             return self.note_damage(
                 from,
                 DamageScope::SomeItems,
-                "records that nothing else tells of",
+                "records that cannot be identified",
             );
         }
         for replayed in self.groups.values_mut() {
@@ -385,7 +385,7 @@ impl Replay {
         self.note_damage(
             from,
             DamageScope::AllGroups,
-            "records that nothing else tells of",
+            "records that cannot be identified",
         );
     }
 
@@ -401,7 +401,7 @@ impl Replay {
                     term: None,
                 };
                 let what = format!(
-                    "entries {} to {} of {group} are nowhere",
+                    "entries {} to {} of {group} are missing",
                     run.start,
                     run.end - 1
                 );

@@ -1,10 +1,13 @@
 //! Makes the recovered end of a stream durable, and prepares the stream for new batches.
 //!
 //! Always true:
-//! * the bytes from D to the cut are written again, unchanged and in place, and fsynced before anything follows them;
-//! * nothing is written to a segment before its name is durable;
-//! * after a lost tail the stream continues in a new segment, so no position is used twice and the evidence of the loss remains;
-//! * the opening batch is the first one with its incarnation, and is durable before the next.
+//! * the bytes from D to the truncation point are rewritten in place, unchanged, and fsynced before
+//!   anything is appended;
+//! * nothing is written to a segment before its directory entry is durable;
+//! * after a lost tail, the stream continues in a new segment, so no position is reused and the
+//!   evidence of the loss remains;
+//! * the opening batch is the first with its incarnation, and is durable before the next batch is
+//!   written.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,10 +25,10 @@ use super::scan::ScanEnd;
 use super::segment::{CreateError, FIRST_BATCH, Segment, SegmentHeader, copy_range, io_error};
 use super::shared::BatchStarts;
 
-/// By how much the incarnation jumps after a lost tail. The lost segments may be put back later, and their batches must then still
-/// precede the new ones.
+/// How far the incarnation jumps after a lost tail. The lost segments may be restored later, and
+/// their batches must then still sort before the new ones.
 const LOST_INCARNATIONS: u32 = 1 << 10;
-/// The same for the number of a batch.
+/// The corresponding jump in the batch number.
 const LOST_BATCHES: u64 = 1 << 40;
 
 /// The open segments at the end of one stream.
@@ -168,7 +171,7 @@ async fn repair_files(
     Ok(())
 }
 
-/// Writes the bytes from D to the cut again and fsyncs them. Returns how many.
+/// Rewrites and fsyncs the bytes from D to the truncation point. Returns their count.
 async fn rewrite(segments: &SegmentsByNumber, end: &ScanEnd) -> Result<u64, LogError> {
     crate::planted!("recovered-tail-not-fsynced" => return Ok(0));
     let mut rewritten = 0;
@@ -184,7 +187,7 @@ async fn rewrite(segments: &SegmentsByNumber, end: &ScanEnd) -> Result<u64, LogE
         if from >= stop.offset() {
             continue;
         }
-        let io = |error: std::io::Error| io_error("writing again", &segment.path, error);
+        let io = |error: std::io::Error| io_error("rewriting", &segment.path, error);
         let file = &*segment.file;
         // A truncation may have removed only zeros of the last record, which then still verifies.
         if file.len().map_err(io)? < u64::from(stop.offset()) {
@@ -199,9 +202,10 @@ async fn rewrite(segments: &SegmentsByNumber, end: &ScanEnd) -> Result<u64, LogE
     Ok(rewritten)
 }
 
-/// Makes the names of the segments from `first` on, which are unused, durable. The process that made them may have ended before it
-/// fsynced the directory, or because that failed. Another fsync alone would not save what a failed one has lost, so each name is given
-/// again. A crash in between leaves a draft, which the next start removes.
+/// Makes the directory entries of the unused segments from `first` on durable. The process that
+/// created them may have exited before it fsynced the directory, or because that fsync failed.
+/// Another fsync would not recover what a failed one lost, so each file is renamed to a draft and
+/// back. A crash in between leaves a draft, which the next startup removes.
 async fn name_unused_again(
     log_dir: &LogDir<'_>,
     segments: &SegmentsByNumber,
@@ -210,7 +214,7 @@ async fn name_unused_again(
     let LogDir { disk, dir, .. } = log_dir;
     for (_, segment) in segments.range(first..) {
         let (path, draft) = (&segment.path, Segment::draft(&segment.path));
-        let io = |error: std::io::Error| io_error("naming again", path, error);
+        let io = |error: std::io::Error| io_error("renaming", path, error);
         match disk.rename(path, &draft) {
             // XFS needs free space to rename. It shuts down after a failed fsync, so there the fsync below is enough.
             Err(error) if super::segment::is_full(&error) => continue,
@@ -236,7 +240,7 @@ async fn write(
         .write_at(&batch.parts, u64::from(at.offset()))
         .await
         .map_err(io)?;
-    // This fsync would cover the tail, too, where both lie in one segment.
+    // This fsync would also cover the tail if both are in the same segment.
     crate::planted!("recovered-tail-not-fsynced" => return Ok(()));
     segment.file.sync_data().await.map_err(io)
 }
@@ -259,18 +263,19 @@ async fn next_segment(
     };
     let mut made = Segment::create(log_dir.disk, log_dir.dir, header).await;
     if let Err(CreateError::Full(_)) = made {
-        // Use the ballast; the keeper reserves it again. If there is none, the second attempt fails.
+        // Use the reserved space; the keeper restores it later. Without any, the second attempt
+        // fails.
         let _ = log_dir.disk.remove(&log_dir.dir.join(BALLAST));
         header.length = log_dir.lengths.first;
         made = Segment::create(log_dir.disk, log_dir.dir, header).await;
     }
     let segment =
-        made.map_err(|error| io_error("making a segment in", log_dir.dir, error.into_cause()))?;
+        made.map_err(|error| io_error("creating a segment in", log_dir.dir, error.into_cause()))?;
     segments.insert(number, Arc::new(segment));
     Ok(())
 }
 
-/// The segment behind the current one is the spare. Later ones are leftovers, and are removed.
+/// The segment after the current one is the spare. Any later ones are leftovers and are removed.
 fn take_spare(
     log_dir: &LogDir<'_>,
     segments: &mut SegmentsByNumber,

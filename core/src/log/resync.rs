@@ -1,11 +1,11 @@
-//! Finds the next valid batch or record behind a damaged header, by a test at every eighth byte.
+//! Finds the next valid batch or record after a damaged header, by probing every eighth byte.
 //!
-//! The search may read user bytes. So a batch or record counts only with the stamp of one of this log's openings,
-//! which users cannot know.
+//! The search may run through user data, so a batch or record is accepted only if it has one of
+//! this log's stamps, which users cannot know.
 //!
 //! Always true:
-//! * a segment ends only where no valid batch follows in all of the rest: batches behind damage, however long, were
-//!   acknowledged;
+//! * a segment ends only where no valid batch follows anywhere in the rest of it, because batches
+//!   after a damaged region of any length were acknowledged;
 //! * if only a batch header is damaged, all its records are found.
 
 use super::batch::{self, BatchHeader};
@@ -18,7 +18,7 @@ use super::segment::Segment;
 use super::window::Window;
 
 impl Scan<'_> {
-    /// The next valid batch behind `at`, anywhere in the rest of the segment.
+    /// The next valid batch after `at`, anywhere in the rest of the segment.
     pub(super) fn find_batch(
         &self,
         window: &mut Window<'_>,

@@ -1,18 +1,21 @@
-//! Reads a stream from one batch to its end. Reports valid records and damage, and finds the end.
+//! Reads a stream from a given batch to its end, reporting valid records and damage, and locates
+//! the end.
 //!
-//! Bytes that do not verify mean one of two things. Let D be the highest `durable_end` in any valid batch header.
-//! Invalid bytes before D had been fsynced: they are *damage*, which is reported and skipped. Invalid bytes at or
-//! after D belong to a batch that was never acknowledged: they are the *torn tail*, and the stream ends at the first
-//! of them. D is final only when all batches were read. So everything behind the highest D so far is held back, until
-//! a later batch raises D or the scan ends.
+//! Bytes that fail verification have one of two meanings. Let D be the highest `durable_end` in any
+//! valid batch header. Invalid bytes before D had been fsynced, so they are *damage*, which is
+//! reported and skipped. Invalid bytes at or after D belong to a batch that was never acknowledged.
+//! They are the *torn tail*, and the stream ends at the first of them. D is final only once all
+//! batches have been read, so everything after the highest D so far is held back until a later
+//! batch raises D or the scan ends.
 //!
 //! Always true:
-//! * everything reported lies before the cut, in the order of positions;
-//! * a record at or after D is reported only if all of it verifies, payload included;
+//! * everything reported precedes the truncation point and is reported in position order;
+//! * a record at or after D is reported only if it passes verification in full, including its
+//!   payload;
 //! * a scan never writes.
 //!
-//! Elsewhere: the next valid batch or record behind a damaged header (`resync`), what records mean (`replay`),
-//! writing the tail again (`resume`).
+//! Elsewhere: finding the next valid batch or record after a damaged header (`resync`), the meaning
+//! of records (`replay`), rewriting the tail (`resume`).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,7 +31,7 @@ use super::recovery::{FileLengths, LogDir};
 use super::segment::{FIRST_BATCH, Segment, io_error};
 use super::window::Window;
 
-/// What a scan reports.
+/// An event reported by a scan.
 #[derive(Debug)]
 pub(super) enum Found {
     /// A batch begins.
@@ -87,7 +90,7 @@ pub(super) struct ScanEnd {
     pub number: u64,
     /// Incarnation of the last valid batch.
     pub incarnation: u32,
-    /// There were other bytes than zeros behind the end.
+    /// Non-zero bytes follow the end.
     pub torn: bool,
     /// Bytes that were read.
     pub scanned: u64,
@@ -105,7 +108,7 @@ pub(super) struct Scan<'a> {
     segments: BTreeMap<u32, ScannedSegment>,
     pub(super) stream: Stream,
     pub(super) log_id: u64,
-    /// Findings at or behind the `durable_end` so far, not reported yet.
+    /// Results at or after the highest `durable_end` so far, not reported yet.
     held: VecDeque<Found>,
     durable_end: Position,
     number: u64,
@@ -122,7 +125,7 @@ pub(super) struct Scan<'a> {
 struct Stop {
     offset: u32,
     sealed: bool,
-    /// There are other bytes than zeros behind it.
+    /// Non-zero bytes follow it.
     rest: bool,
 }
 
@@ -157,7 +160,7 @@ impl<'a> Scan<'a> {
         let mut end = start;
         let mut sealed = false;
         let mut rest = false;
-        // Bytes behind the last batch of a segment matter only if a later segment was written to.
+        // Bytes after a segment's last batch matter only if a later segment was written to.
         let mut gap: Option<(Position, Position)> = None;
         for (number, _) in self.files.range(start.segment()..) {
             // One at a time, because there may be more than the process can keep open.
@@ -187,7 +190,8 @@ impl<'a> Scan<'a> {
                         gap = Some((end, Position::new(*number, segment.length)));
                     }
                 }
-                // The stream continues in the segment behind a sealed one. Other segments without batches are spares.
+                // The stream continues in the segment after a sealed one. Other segments without
+                // batches are spares.
                 None if sealed && *number == end.segment() + 1 => {
                     end = Position::new(*number, first);
                     sealed = false;
@@ -270,8 +274,8 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Whether a batch may follow those before it. Behind a cut, batches of an earlier opening stay readable: they
-    /// may not.
+    /// Whether a batch can validly follow the previous ones. Batches from an earlier incarnation
+    /// remain readable past a truncation point and must be rejected.
     pub(super) fn continues(&self, header: &BatchHeader, segment: &Segment) -> bool {
         header.incarnation >= self.incarnation
             && header.number > self.number
@@ -370,8 +374,8 @@ impl<'a> Scan<'a> {
         Ok(end.offset())
     }
 
-    /// The head of a record (for votes and standing records only), and whether head and payload verify. Reads the
-    /// payload only if `deep`.
+    /// Returns a record's head (for votes and standing records only), and whether head and payload
+    /// pass verification. Reads the payload only if `deep`.
     pub(super) fn parts(
         &self,
         window: &mut Window<'_>,
@@ -430,7 +434,7 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// Reports the held findings up to the cut.
+    /// Reports the held results up to the truncation point.
     fn finish(mut self, end: Position, sealed: bool, rest: bool) -> Result<ScanEnd, LogError> {
         let (mut cut, mut open) = (None, None);
         for found in std::mem::take(&mut self.held) {

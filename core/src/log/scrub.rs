@@ -1,9 +1,11 @@
 //! Reads entries back to find damage.
 //!
-//! Readers take recent entries from memory, so damage on the disk would stay unnoticed until a restart. This checks
-//! entries that are not purged. The scrubber reads items (payloads, frames) by their places, like every reader.
+//! Readers get recent entries from memory, so damage on disk would go unnoticed until a restart.
+//! This module checks unpurged entries. The scrubber reads items (payloads, frames) by location,
+//! like any other reader.
 //!
-//! Always true: an entry that was truncated, purged or written again meanwhile does not count as damaged.
+//! Always true: an entry that is truncated, purged or rewritten during the check is not reported as
+//! damaged.
 
 use super::node_log::Log;
 use super::place::{Item, Place};
@@ -39,8 +41,8 @@ impl Log {
             let index = one.id.index;
             seen.bytes += u64::from(one.slot.head) + u64::from(one.slot.payload);
             seen.next = Some(index + 1);
-            // Read twice before it counts as damaged: a device may also misread. Bytes that the device does not
-            // return are as good as damaged.
+            // Read twice before reporting damage, because a device can return a transient bad read.
+            // Data that the device cannot return counts as damaged.
             let mut is_whole = false;
             for _ in 0..2 {
                 is_whole = is_whole
@@ -69,7 +71,7 @@ impl Log {
         reader::matches_checksum(&self.shared, place, item, bytes).await
     }
 
-    /// For planted bugs: the bytes at a place, not verified.
+    /// For planted bugs: the unverified bytes at a location.
     #[cfg(feature = "planted")]
     pub async fn read_unverified(&self, place: Place) -> Result<Bytes, super::ReadError> {
         reader::read_unverified(&self.shared, place).await

@@ -3,13 +3,15 @@
 //! ```text
 //!   meta-0000000007.seg:  | header page, 4096 bytes: the header twice | batch | batch | ... | sealing batch | never written |
 //! ```
-//! A segment is created before it is needed: its room is reserved, its header fsynced, and only then it gets its
-//! name. It grows by batches until one seals it. After that it never changes, and is deleted whole.
+//! A segment is created ahead of time: its space is allocated and its header fsynced before it gets
+//! its final name. Batches are appended until one seals it. After that it never changes, and is
+//! deleted as a whole.
 //!
 //! Always true:
-//! * a file with a segment's name has its full length and a durable header (`.new` files are leftovers of a crash);
-//! * one flipped bit in a header page is repaired from its other half;
-//! * a deleted segment stays readable for those who have it open.
+//! * a file with a segment's name has its full length and a durable header (`.new` files are
+//!   leftovers from a crash);
+//! * a bit flip in a header page is repaired from the page's other half;
+//! * a deleted segment stays readable for readers that have it open.
 //!
 //! Elsewhere: when a segment is created (`keeper`), sealed (`writer`) and deleted (`compaction`).
 
@@ -27,7 +29,7 @@ use super::place::Stream;
 use super::record::{u32_at, u64_at};
 use crate::env::disk::{Disk, File, Open};
 
-/// Offset of the first batch, behind the header page.
+/// Offset of the first batch, after the header page.
 pub(super) const FIRST_BATCH: u32 = 4096;
 /// Offset of the header's second copy.
 const TWIN: usize = 2048;
@@ -134,12 +136,13 @@ impl Segment {
         (Segment::name(stream, number) == format!("{name}.seg")).then_some((stream, number))
     }
 
-    /// Where the segment of this path lies until it is whole.
+    /// The temporary path of a segment until it is complete.
     pub(super) fn draft(path: &Path) -> PathBuf {
         path.with_extension("new")
     }
 
-    /// Creates a segment: room, header, name, each durable before the next.
+    /// Creates a segment: allocates space, writes the header, then renames it. Each step is durable
+    /// before the next.
     pub(super) async fn create(
         disk: &dyn Disk,
         dir: &Path,
@@ -157,7 +160,8 @@ impl Segment {
         Segment::create_or_replace(disk, dir, header).await
     }
 
-    /// As `create`, but takes the place of a segment of the same name. Only for spares that nobody can write to.
+    /// Like `create`, but replaces a segment with the same name. Only for spares that no writer can
+    /// access.
     pub(super) async fn create_or_replace(
         disk: &dyn Disk,
         dir: &Path,
@@ -166,7 +170,8 @@ impl Segment {
         Segment::write_new(disk, dir, header, None).await
     }
 
-    /// Creates this segment's file again from the first `used` bytes of the open one, which was deleted or truncated.
+    /// Recreates this segment's file, which was deleted or truncated, from the first `used` bytes
+    /// of the open descriptor.
     pub(super) async fn copy(
         &self,
         disk: &dyn Disk,
@@ -207,7 +212,8 @@ impl Segment {
         let file = match written.await {
             Ok(file) => file,
             Err(error) => {
-                // Free the room, or a full disk stays full. If that fails, too, the next start removes the file.
+                // Free the space, or a full disk stays full. If this fails too, the next startup
+                // removes the file.
                 let _ = disk.remove(&new);
                 return Err(if is_full(&error) {
                     CreateError::Full(error)
@@ -216,7 +222,8 @@ impl Segment {
                 });
             }
         };
-        // From here on "disk full" is a failure like any other: after a failed fsync nothing is known of the file.
+        // From here on, "disk full" is an ordinary failure: the file's state is unknown after a
+        // failed fsync.
         file.sync_data().await.map_err(CreateError::Failed)?;
         disk.rename(&new, &path).map_err(CreateError::Failed)?;
         disk.sync_dir(dir).await.map_err(CreateError::Failed)?;
@@ -249,7 +256,7 @@ pub(super) async fn copy_range(
 
 #[derive(Debug)]
 pub(super) enum CreateError {
-    /// The disk has no room. It can be tried again later.
+    /// The disk is full. The caller can retry later.
     Full(io::Error),
     Failed(io::Error),
 }
@@ -279,7 +286,7 @@ pub(super) fn usable_length(file_length: u64) -> u32 {
     u32::try_from(file_length).unwrap_or(u32::MAX) / 4096 * 4096
 }
 
-/// Turns a disk error into ours, with the name of the file.
+/// Converts a disk error into a `LogError` that names the file.
 pub(super) fn io_error(step: &str, path: &Path, cause: io::Error) -> LogError {
     LogError::io(format!("{step} {}", path.display()), cause)
 }
@@ -296,7 +303,7 @@ mod tests {
     };
 
     #[test]
-    fn any_flipped_bit_of_a_header_page_is_harmless() {
+    fn any_bit_flip_in_a_header_page_is_harmless() {
         let good = HEADER_OF_SEVEN.page();
         assert!(matches!(
             SegmentHeader::of_page(&good),

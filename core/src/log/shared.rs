@@ -4,8 +4,8 @@
 //! across I/O.
 //!
 //! Always true:
-//! * after the first failure nothing is acknowledged any more, and everybody gets that failure;
-//! * `durable_end` of a stream only moves forward, and only after an fsync.
+//! * after the first failure, nothing more is acknowledged and every caller gets that failure;
+//! * a stream's `durable_end` only advances, and only after an fsync.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
@@ -115,15 +115,15 @@ impl BatchStarts {
     }
 }
 
-/// Batches with items whose places are not recorded yet.
+/// Batches with items whose locations are not recorded yet.
 #[derive(Default)]
 pub(super) struct Holds {
     last: u64,
     held: BTreeMap<u64, Position>,
 }
 
-/// While this lives, the table of places does not call itself complete past these items. Drop it once the table has
-/// their places.
+/// Keeps the location index from being marked complete past these items. Drop it once the index has
+/// their locations.
 pub struct Hold {
     shared: Arc<Shared>,
     stream: Stream,
@@ -151,7 +151,7 @@ impl std::fmt::Debug for Hold {
 pub struct WrittenItems {
     /// In the order of the items.
     pub places: Vec<Place>,
-    /// Drop it once the places are recorded. `None`: nothing was written.
+    /// Drop it once the locations are recorded. `None`: nothing was written.
     pub hold: Option<Hold>,
 }
 
@@ -202,7 +202,7 @@ impl StreamState {
         let before = self.durable_end.swap(end.0, Ordering::AcqRel);
         assert!(
             before <= end.0,
-            "durable end went back from {} to {end}",
+            "durable end decreased from {} to {end}",
             Position(before)
         );
     }
@@ -248,7 +248,8 @@ pub(super) struct Shared {
     pub log_id: u64,
     pub manifest: OpenManifest,
     pub segments: Catalog,
-    /// Blob segments that must not be deleted if they are put back, because only the next start can index their items.
+    /// Blob segments that must not be deleted if they are restored, because only the next startup
+    /// can index their items.
     pub unindexed: Mutex<BTreeSet<u32>>,
     /// Held during a `file_check`.
     pub checking: tokio::sync::Mutex<()>,
@@ -263,7 +264,7 @@ pub(super) struct Shared {
     pub floor: AtomicU64,
     pub admission: Admission,
     pub room: Mutex<Room>,
-    /// Not all of the ballast could be reserved.
+    /// Some of the reserved space could not be allocated.
     pub ballast_short: AtomicBool,
     pub ballast: Ballast,
     pub wake_keeper: Notify,
@@ -324,7 +325,7 @@ impl Shared {
         self.groups.read().get(&group).cloned()
     }
 
-    /// The cell of a group. Creates it if there is none.
+    /// A group's cell, created if necessary.
     pub(super) fn cell(&self, group: GroupId) -> Arc<Cell> {
         if let Some(cell) = self.find(group) {
             return cell;
@@ -348,7 +349,8 @@ impl Shared {
         }
     }
 
-    /// Ends the log. Every caller that waits or comes later gets this error, or that of an earlier failure.
+    /// Stops the log. All waiting and future callers get this error, or the error of an earlier
+    /// failure.
     pub(super) fn fail(&self, error: LogError) {
         if self.failure.set(error.clone()).is_ok() {
             tracing::error!(%error, "the log stopped");
@@ -381,23 +383,23 @@ impl Shared {
         }
     }
 
-    /// Takes no more jobs. Queued ones are still written, then the writers end.
+    /// Stops accepting jobs. Queued jobs are still written, then the writers exit.
     pub(super) fn close_queues(&self) {
         for stream in &self.streams {
             stream.queue.close(LogError::Closed);
         }
         self.admission.close();
-        // A writer that waits for room gives up after one more attempt.
+        // A writer that is waiting for space gives up after one more attempt.
         self.wake_keeper.notify_one();
     }
 
-    /// Only when no writer needs another segment.
+    /// Call this only when no writer needs another segment.
     pub(super) fn stop_keeper(&self) {
         self.stopping.store(true, Ordering::Release);
         self.wake_keeper.notify_one();
     }
 
-    /// Ends at once, because the last handle was dropped. Queued jobs are not written.
+    /// Stops immediately, because the last handle was dropped. Queued jobs are not written.
     pub(super) fn abandon(&self) {
         self.abandoned.store(true, Ordering::Release);
         self.close_queues();
@@ -429,7 +431,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_boundary_is_never_past_what_was_asked_for() {
+    fn batch_start_is_never_past_the_requested_position() {
         let mut batch_starts = BatchStarts::new(1 << 20);
         let at = |segment, offset| Position::new(segment, offset);
         for offset in (4096..200_000).step_by(1000) {
@@ -443,7 +445,7 @@ mod tests {
         assert_eq!(
             batch_starts.at_or_before(at(9, 9999)),
             at(9, 4096),
-            "nothing known of it"
+            "no batch is known in this segment"
         );
         batch_starts.forget_before(2);
         assert_eq!(batch_starts.at_or_before(at(1, 150_000)), at(1, 4096));

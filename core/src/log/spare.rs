@@ -45,7 +45,7 @@ impl<T> Spare<T> {
         Some(taken)
     }
 
-    /// Number of the spare to create. `None`: there is one.
+    /// Number of the spare to create. `None`: it already exists.
     pub(super) fn missing(&self) -> Option<u32> {
         let next = self.next.lock();
         match *next {
@@ -54,7 +54,8 @@ impl<T> Spare<T> {
         }
     }
 
-    /// Takes the spare away if `is_unfit`, to put a better one in its place. The number stays missing, and the writer waits for it.
+    /// Withdraws the spare if `is_unfit`, so that a better one can replace it. The writer waits
+    /// until then.
     pub(super) fn withdraw(&self, is_unfit: impl FnOnce(&T) -> bool) -> Option<Arc<T>> {
         let mut next = self.next.lock();
         match next.as_deref().is_some_and(is_unfit) {
@@ -77,7 +78,7 @@ impl<T> Spare<T> {
         self.changed.notify_one();
     }
 
-    /// Whether `note_no_room` was called since this was last asked.
+    /// Whether `note_no_room` was called since the last call to this method.
     pub(super) fn take_no_room(&self) -> bool {
         self.no_room.swap(false, Ordering::AcqRel)
     }
@@ -91,7 +92,7 @@ impl<T> Spare<T> {
         self.changed.notified().await;
     }
 
-    /// The log ends: the writer must not wait any longer.
+    /// Wakes the writer because the log is stopping.
     pub(super) fn wake(&self) {
         self.changed.notify_one();
     }

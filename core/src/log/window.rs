@@ -1,11 +1,12 @@
 //! Reads a segment piece by piece, for recovery.
 //!
 //! Always true:
-//! * a page that the disk cannot read counts as zeros and is noted, so that one bad sector does not hide its
-//!   neighbours;
-//! * a search skips room that was never written, where the file system can tell. What a search does read there enters
-//!   the page cache, and the file system then calls it written. So every search reads up to the same boundaries. If
-//!   one read a byte further than the one before, each start would read more of the reserved room, up to the whole
+//! * an unreadable page is treated as zeros and recorded, so that one bad sector does not hide its
+//!   neighbors;
+//! * a search skips space that was never written, if the file system can report it. Any unwritten
+//!   space that a search does read enters the page cache, and the file system then reports it as
+//!   written. Every search therefore reads up to the same boundaries. If each read one byte further
+//!   than the last, every startup would read more of the preallocated space, up to the whole
 //!   segment.
 
 use std::io;
@@ -18,7 +19,7 @@ const ZEROS: [u8; PAGE] = [0; PAGE];
 
 pub(super) struct Window<'a> {
     segment: &'a Segment,
-    /// The least that is read at once.
+    /// The minimum read size.
     ahead: usize,
     start: usize,
     buf: Vec<u8>,
@@ -35,7 +36,7 @@ impl<'a> Window<'a> {
             ahead: match stream {
                 // Recovery reads everything.
                 Stream::Meta => 256 << 10,
-                // It reads headers, one for each MiB or so.
+                // Recovery reads only headers, about one per MiB.
                 Stream::Blob => PAGE,
             },
             start: 0,
@@ -68,7 +69,7 @@ impl<'a> Window<'a> {
         );
         self.read += self.buf.len() as u64;
         match self.segment.file.read_at(&mut self.buf, self.start as u64) {
-            // A file that is too short reads as zeros, which the caller finds to be damage.
+            // A short file reads as zeros, which the caller detects as damage.
             Ok(_) => Ok(()),
             Err(_) => self.fill_by_pages(),
         }
@@ -92,13 +93,14 @@ impl<'a> Window<'a> {
             }
         }
         match last {
-            // Not one bad sector: nothing can be read at all.
+            // This is more than a bad sector: nothing can be read at all.
             Some(error) if bad == pages && pages > 1 => Err(error),
             _ => Ok(()),
         }
     }
 
-    /// The first multiple of 8 at or behind `from` where `is_it` accepts the next 8 bytes. It must not accept zeros.
+    /// The first multiple of 8 at or after `from` where `is_it` accepts the next 8 bytes. It must
+    /// not accept zeros.
     pub(super) fn find(&mut self, from: u32, is_it: fn(&[u8]) -> bool) -> io::Result<Option<u32>> {
         const STEP: usize = 256 << 10;
         let mut at = (from as usize).next_multiple_of(8);
@@ -113,7 +115,7 @@ impl<'a> Window<'a> {
             };
             let mut start = at;
             for page in bytes.chunks(PAGE) {
-                // Most pages behind the end are zeros, and one comparison skips a page.
+                // Most pages past the end are zeros, and one comparison skips such a page.
                 if *page != ZEROS[..page.len()]
                     && let Some(hit) = page.chunks_exact(8).position(is_it)
                 {
@@ -126,13 +128,13 @@ impl<'a> Window<'a> {
         Ok(None)
     }
 
-    /// Whether anything but zeros lies at or behind `from`.
+    /// Whether any non-zero byte exists at or after `from`.
     pub(super) fn has_data(&mut self, from: u32) -> io::Result<bool> {
         let found = self.find(from, |bytes| bytes.iter().any(|byte| *byte != 0))?;
         Ok(found.is_some())
     }
 
-    /// The first multiple of 8 at or behind `at` that may have been written.
+    /// The first multiple of 8 at or after `at` that may have been written.
     fn next_data(&self, at: usize) -> io::Result<Option<usize>> {
         if at + 8 > self.segment.length as usize {
             return Ok(None);
@@ -147,7 +149,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     #![allow(
         clippy::disallowed_methods,
-        reason = "only a real file system tells what was never written"
+        reason = "only a real file system reports unwritten ranges"
     )]
 
     use std::sync::Arc;
@@ -157,10 +159,11 @@ mod tests {
     use super::*;
     use crate::env::disk::{Disk, Open, RealDisk};
 
-    /// Every start searches behind the end of the log. It must not read hundreds of MiB of reserved room there,
-    /// neither the first time nor when an earlier search has left pages in the cache.
+    /// Every startup searches past the end of the log. It must not read hundreds of MiB of
+    /// preallocated space there, either the first time or when an earlier search has left pages in
+    /// the cache.
     #[test]
-    fn looking_behind_the_end_does_not_read_what_was_only_reserved() {
+    fn search_past_the_end_skips_preallocated_space() {
         const LENGTH: u32 = 64 << 20;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("meta-0000000001.seg");

@@ -1,22 +1,24 @@
 //! The writer of one stream: takes the queued jobs, writes them as one batch, makes it durable, and acknowledges them.
 //!
 //! ```text
-//!   queue -> lay out one batch -> one vectored write -> one fdatasync -> places, watermark, acks -> queue ...
+//!   queue -> lay out one batch -> one vectored write -> one fdatasync -> locations, watermark, acks -> queue ...
 //! ```
-//! It runs on a thread of its own and is the only one that writes to its stream. Callers have computed the checksums
-//! of their records. While an fsync runs, the next batch gathers in the queue.
+//! It runs on its own thread and is the only writer of its stream. Callers have already computed
+//! their records' checksums. While an fsync runs, the next batch accumulates in the queue.
 //!
 //! Always true:
-//! * nothing is acknowledged before the fsync that covers it returned `Ok`, unless the fsync policy allows it;
-//! * a failed write or fsync is never retried. The kernel may have dropped the unwritten pages, and a second fsync
-//!   would succeed without them. The log has failed, and what was not acknowledged never will be;
-//! * a segment is sealed and fsynced before the next one is written to, and a meta segment begins with standing
-//!   records;
-//! * the manifest names a segment before anything in it is acknowledged as durable, and a segment that was deleted under the writer
-//!   is restored first;
-//! * on a full disk frames and moved items are refused. Entries and votes wait for room, because an error would end
-//!   their Raft instance; they are refused only when the log is closed;
-//! * an idle stream ends with an empty batch, whose header states up to where everything was durable.
+//! * nothing is acknowledged before the fsync that covers it has returned `Ok`, unless the fsync
+//!   policy allows it;
+//! * a failed write or fsync is never retried. The kernel may have dropped the unwritten pages, and
+//!   a second fsync would succeed without them. The log has failed, and pending records are never
+//!   acknowledged;
+//! * a segment is sealed and fsynced before the next one is written to, and a meta segment begins
+//!   with standing records;
+//! * the manifest names a segment before anything in it is acknowledged as durable, and a segment
+//!   that was deleted while in use is restored first;
+//! * on a full disk, frames and moved items are rejected. Entries and votes wait for space, because
+//!   an error would stop their Raft instance; they are rejected only when the log is closed;
+//! * an idle stream ends with an empty batch, whose header records the durable end.
 
 use std::collections::VecDeque;
 use std::panic::AssertUnwindSafe;
@@ -37,12 +39,12 @@ use super::segment::{FIRST_BATCH, Segment, io_error};
 use super::shared::{Cell, Hold, Shared, WrittenItems};
 use crate::env::clock::{self, Instant};
 
-/// A job of which not all records are written.
+/// A job that is not fully written yet.
 struct Pending {
     job: Job,
-    /// Of the written records.
+    /// The positions of the records written so far.
     positions: Vec<Position>,
-    /// For a job whose caller gets places.
+    /// Set for a job whose caller receives locations.
     hold: Option<Hold>,
 }
 
@@ -52,7 +54,7 @@ pub(super) struct Writer {
     segment: Arc<Segment>,
     /// The manifest names this segment.
     in_manifest: bool,
-    /// Of the next batch.
+    /// The offset of the next batch.
     offset: u32,
     sequence: BatchSequence,
     ledger: Ledger,
@@ -60,7 +62,7 @@ pub(super) struct Writer {
     /// Something was written since the last fsync.
     unsynced: bool,
     synced_at: Instant,
-    /// The time of an fsync that no later batch header states yet.
+    /// The time of an fsync that no later batch header has recorded yet.
     uncovered_since: Option<Instant>,
 }
 
@@ -98,7 +100,8 @@ impl Writer {
         writer
     }
 
-    /// Chunk frames bypass the page cache. Records of the meta stream are small, and members that lag read them again.
+    /// Chunk frames bypass the page cache. Meta records do not: they are small, and are read again
+    /// for lagging replicas.
     fn expect_appends(&self) {
         if self.stream == Stream::Blob {
             self.segment.file.expect_appends();
@@ -111,7 +114,7 @@ impl Writer {
         match &worked {
             Ok(Err(error)) if !self.shared.abandoned() => self.shared.fail(error.clone()),
             Ok(_) => {}
-            // If the thread only ended, callers would wait for ever on a node that looks healthy.
+            // If the thread just exited, callers would wait forever on a node that looks healthy.
             Err(_) => {
                 let what = format!("the {} writer panicked", self.stream);
                 self.shared.fail(LogError::Failed(what.into()));
@@ -207,7 +210,7 @@ impl Writer {
 
         let (counts, sync) = self.choose_records(max_bytes);
         if counts.iter().all(|count| *count == 0) {
-            // There are only jobs without records, which ask for an fsync.
+            // Only jobs without records remain; they request an fsync.
             if sync {
                 self.sync().await?;
             }
@@ -239,7 +242,8 @@ impl Writer {
                 && pending.hold.is_none()
                 && matches!(pending.job.completion, Completion::Items(_))
             {
-                // Before the fsync, so that the table of places never calls itself complete up to here too early.
+                // Take the hold before the fsync, so that the location index is never marked
+                // complete up to here too early.
                 pending.hold = Some(Shared::hold(&self.shared, self.stream, position));
             }
         }
@@ -264,7 +268,7 @@ impl Writer {
         Position::new(self.segment.number, self.offset)
     }
 
-    /// Bytes that a batch may have here. The sealing batch must fit behind it.
+    /// The maximum size of a batch here, leaving space for the sealing batch after it.
     fn room(&self) -> usize {
         ((self.segment.length - self.offset) as usize).saturating_sub(batch::EMPTY)
     }
@@ -316,7 +320,7 @@ impl Writer {
         (counts, sync)
     }
 
-    /// Writes a batch behind the last one, and fsyncs it if `sync`.
+    /// Appends a batch, and fsyncs it if `sync` is set.
     async fn write(&mut self, batch: batch::Batch, sync: bool) -> Result<(), LogError> {
         let state = self.shared.stream(self.stream);
         let file = &self.segment.file;
@@ -477,18 +481,20 @@ impl Writer {
         Ok(())
     }
 
-    /// Takes the spare. Waits for it if the keeper has none, because the disk is full or slow.
+    /// Takes the spare. Waits if the keeper has not created it yet because the disk is full or
+    /// slow.
     async fn next_segment(&mut self) -> Result<Arc<Segment>, LogError> {
         loop {
             let state = self.shared.stream(self.stream);
-            // Counted before it is taken: what is left must not seem to be nothing in between, because deletes would be refused.
+            // Count the spare before taking it: the remaining space must not appear to be zero in
+            // between, or deletes would be rejected.
             let length = state.spare.peek(|spare| spare.map_or(0, |it| it.length));
             state.left.store(length, Ordering::Release);
             if let Some(spare) = state.spare.take() {
                 assert_eq!(
                     spare.number,
                     self.segment.number + 1,
-                    "segments follow each other"
+                    "segment numbers must be consecutive"
                 );
                 return Ok(spare);
             }
@@ -496,14 +502,15 @@ impl Writer {
         }
     }
 
-    /// Waits until there is a spare. `Full`: the keeper found no room for one, and this stream does not wait for that.
+    /// Waits for a spare. `Full`: the keeper found no space for one, and this stream does not wait
+    /// for space.
     async fn wait_for_spare(&mut self) -> Result<(), LogError> {
         let state = self.shared.stream(self.stream);
         let is_there = || state.spare.peek(|spare| spare.is_some());
         if is_there() {
             return Ok(());
         }
-        // An earlier attempt does not count: room may have been freed since.
+        // Ignore an earlier failure: space may have been freed since.
         state.spare.take_no_room();
         self.shared.wake_keeper.notify_one();
         while !is_there() {
@@ -522,7 +529,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Fails the jobs that have records left to write. Those of their records that are written already get no place, as after a crash.
+    /// Fails the jobs that still have records to write. Their already written records get no
+    /// location, as after a crash.
     fn refuse_items(&mut self) {
         for pending in std::mem::take(&mut self.backlog) {
             match pending.job.drafts.is_empty() {
@@ -574,7 +582,7 @@ impl Writer {
         self.evict();
     }
 
-    /// Drops the oldest cached entries when the cache is too large.
+    /// Evicts the oldest cached entries when the cache is too large.
     fn evict(&self) {
         let limit = self.shared.options.cache_bytes;
         let cached = || self.shared.cached.load(Ordering::Relaxed);
@@ -593,8 +601,8 @@ impl Writer {
     }
 }
 
-/// The standing record of a group. `tail_lost`: what a caller declared, if it did. `Some(false)` means that the group
-/// is repaired.
+/// A group's standing record. `tail_lost` is the value that a caller declared, if any.
+/// `Some(false)` means that the group is repaired.
 fn standing(ledger: &Ledger, group: crate::ids::GroupId, tail_lost: Option<bool>) -> Draft {
     let mut standing = ledger.groups.get(&group).cloned().unwrap_or_default();
     if let Some(tail_lost) = tail_lost {
@@ -627,7 +635,7 @@ fn places(stream: Stream, drafts: &[Draft], positions: &[Position]) -> Vec<super
         .collect()
 }
 
-/// After this error nothing is known of the end of the stream.
+/// After this error, the state of the stream's tail is unknown.
 fn write_failed(step: &str, segment: &Segment, cause: std::io::Error) -> LogError {
     fatal(io_error(step, &segment.path, cause))
 }

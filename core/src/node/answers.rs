@@ -1,11 +1,14 @@
-//! What this node answers to the questions of its peers.
+//! Handles requests from this node's peers.
 //!
 //! Always true:
-//! * this node's member of a group sends nothing that counts (votes, acknowledged entries, confirmed copies) before enough of the
-//!   group's voters have confirmed this boot: the disk may be an old copy, which has forgotten its votes;
-//! * a member that came back to a group votes only once it has applied all that it may have acknowledged there before;
-//! * a gateway is answered only what requests of its clients need (`gateways`);
-//! * a question about a group that has no member here does not make one. Only the leader's `Host` does (`cluster::hosting`).
+//! * a local replica sends no votes, entry acknowledgments or copy confirmations until enough of
+//!   the group's voters have confirmed this boot, because the disk may be an old copy that has
+//!   forgotten its votes;
+//! * a replica that has rejoined a group votes only after applying everything that it may have
+//!   acknowledged there earlier;
+//! * a gateway may make only the requests that it needs to serve its clients (`gateways`);
+//! * a request for a group without a local replica does not create one. Only the leader's `Host`
+//!   does (`cluster::hosting`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,28 +28,29 @@ use crate::raft::types::voters_of;
 use crate::repair::completeness;
 use crate::replica::SnapshotError;
 
-/// Questions that concern the node, not one group's member on it.
+/// Requests for the node as a whole rather than for one of its replicas.
 pub(super) trait NodeService: Send + Sync {
-    /// Makes a member of this group on this node.
+    /// Creates a replica of this group on this node.
     fn host(&self, group: GroupId, asked: peer::Host) -> BoxFuture<'_, Result<(), HostError>>;
-    /// Notes durably that the member has caught up since it came back, if it has.
+    /// Durably records that the replica has caught up since rejoining, if it has.
     fn note_caught_up(&self, group: GroupId) -> BoxFuture<'_, Result<(), HostError>>;
-    /// The members of a group, if this node's member leads it.
+    /// The members of a group, if this node leads it.
     fn members(&self, group: GroupId) -> BoxFuture<'_, peer::MembersAre>;
-    /// Tells which cluster versions this build reads, and keeps older builds from the disk if that is asked for.
+    /// Reports which cluster versions this build supports and, if requested, locks older builds out
+    /// of the disk.
     fn versions(
         &self,
         asked: peer::Versions,
     ) -> BoxFuture<'_, Result<peer::VersionsAre, HostError>>;
-    /// The state of this node's disk and members, for `cluster status`.
+    /// The state of this node's disk and replicas, for `cluster status`.
     fn report(&self) -> Result<peer::NodeReport, HostError>;
     /// Admits a node to the cluster.
     fn admit(&self, node: row::Node) -> BoxFuture<'_, Result<peer::Joined, HostError>>;
-    /// Tells what this node has of each group, after a majority was lost.
+    /// Reports this node's state for each group, after the loss of a majority.
     fn survey(&self, asked: peer::Survey) -> BoxFuture<'_, Result<peer::Surveyed, HostError>>;
     /// Holds groups for a backup, or reads them.
     fn backup(&self, asked: backup::Ask) -> BoxFuture<'_, Result<backup::Answer, HostError>>;
-    /// Goes on without the nodes that are given up.
+    /// Continues without the nodes that were declared lost.
     fn go_on(&self, asked: peer::GoOn) -> BoxFuture<'_, Result<(), HostError>>;
 }
 
@@ -64,20 +68,20 @@ fn not_sent(error: SnapshotError) -> reply::What {
     }
 }
 
-/// To a question of a newer build.
+/// The response to a request type from a newer build.
 pub(super) fn not_known_here(node: NodeId) -> reply::What {
     failed(format!(
-        "not known here: node {} runs an older minikv, which has no answer to this question",
+        "not known here: node {} runs an older minikv that does not support this request",
         node.0
     ))
 }
 
-/// A removed node is answered these, so that it learns of its removal.
+/// Requests that a removed node may still make, so that it learns of its removal.
 fn concerns_removed_nodes(what: &ask::What) -> bool {
     matches!(what, ask::What::Boot(_) | ask::What::Directory(_))
 }
 
-/// Asks for a vote, or to campaign.
+/// Whether the request asks for a vote or tells this node to campaign.
 fn concerns_votes(what: &ask::What) -> bool {
     use ask::What::{PreVote, Transfer, Vote};
     matches!(what, Vote(_) | PreVote(_) | Transfer(_))
@@ -91,7 +95,7 @@ impl Inner {
         groups.as_ref()?.find(group)
     }
 
-    /// Whether the member may vote, campaign and acknowledge.
+    /// Whether the replica may vote, campaign and acknowledge.
     fn may_take_part(&self, member: &Group) -> bool {
         let voters = || -> Vec<BTreeSet<NodeId>> {
             let voters = match member.raft() {
@@ -110,7 +114,7 @@ impl Inner {
             .may_take_part(member.id, member.voters_until_caught_up(), voters)
     }
 
-    /// `boot`: the number of the run that asks.
+    /// `boot` is the sender's boot number.
     pub(super) async fn answer(
         &self,
         from: NodeId,
@@ -139,7 +143,7 @@ impl Inner {
             return failed(format!("node {} was removed from the cluster", from.0));
         }
         let Ok(group) = u16::try_from(group).map(GroupId) else {
-            return failed("there is no such group");
+            return failed("no such Raft group");
         };
         let service = self.service.read().clone();
         let what = match (what, service) {
@@ -174,7 +178,8 @@ impl Inner {
                 return hosted.map_or_else(failed, |()| reply::What::Hosted(peer::Hosted {}));
             }
             (confirm @ ask::What::Confirm(_), Some(service)) => {
-                // First: a member that confirms may be admitted, and must then be able to vote after any crash.
+                // Do this first: a replica that confirms may be admitted, and must then be able to
+                // vote after any crash.
                 if let Err(error) = service.note_caught_up(group).await {
                     return failed(error);
                 }
@@ -197,7 +202,7 @@ impl Inner {
                 reply::What::CheckpointGone(peer::CheckpointGone {})
             }
             None => failed(format!(
-                "{group} has no member on node {} that runs",
+                "{group} has no running replica on node {}",
                 self.node.0
             )),
         }
@@ -211,9 +216,10 @@ impl Inner {
         what: ask::What,
     ) -> reply::What {
         match what {
-            // It may have been refused before this node restarted. Now it could be committed after all.
+            // The proposal may have been rejected before this node restarted, and must not be
+            // committed now.
             ask::What::Propose(propose) if propose.to_boot != self.boots.own().number => {
-                let why = "it was sent to an earlier run of this node".to_owned();
+                let why = "the proposal was sent to this node before it restarted".to_owned();
                 reply::What::Proposed(peer::Proposed {
                     outcome: Some(proposed::Outcome::Refused(why)),
                     leader: 0,
@@ -224,7 +230,7 @@ impl Inner {
             }
             ask::What::ReadIndex(_) => reply::What::ReadAt(member.read_index_for_peer().await),
             ask::What::StoreFrame(asked) => {
-                // A claim counts this copy. On an old copy of a disk it would be counted wrongly.
+                // A claim counts this copy, which would be wrong if the disk is an old copy.
                 if !self.may_take_part(member) {
                     return failed(NOT_CONFIRMED);
                 }
@@ -275,24 +281,25 @@ impl Inner {
             }
             of_raft => {
                 let Some(raft) = member.raft() else {
-                    return failed("the group does not run here");
+                    return failed("the Raft group is not running on this node");
                 };
                 if !self.may_take_part(member) {
                     return failed(NOT_CONFIRMED);
                 }
                 if !member.may_vote() && concerns_votes(&of_raft) {
-                    return failed("this member has not caught up since it came back");
+                    return failed("this replica has not caught up since it rejoined");
                 }
                 match raft.answer_peer(of_raft).await {
                     Some(Ok(what)) => what,
                     Some(Err(error)) => failed(error),
-                    None => failed("no node answers such a question"),
+                    None => failed("unsupported request type"),
                 }
             }
         }
     }
 
-    /// Whether this node may send this question. Before its boot is confirmed it neither campaigns nor asks to be repaired.
+    /// Whether this node may send this request. Until its boot is confirmed, it neither campaigns
+    /// nor requests a repair.
     pub(super) fn may_ask(&self, group: GroupId, what: &ask::What) -> bool {
         match what {
             ask::What::Vote(_) | ask::What::PreVote(_) | ask::What::BringBack(_) => {

@@ -1,7 +1,7 @@
-//! What tests ask of a node after a workload: whether its disk holds exactly the bytes that its rows name, whether copies are intact,
-//! and whether anything is left that should have ended.
+//! Consistency checks that tests run on a node after a workload: its disk holds exactly the data
+//! that its rows reference, its copies are intact, and no unfinished work remains.
 //!
-//! Elsewhere: what keeps rows and bytes together (`repair`, `leader::sweep`).
+//! Elsewhere: keeping rows and data consistent (`repair`, `leader::sweep`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ pub struct GroupSessions {
     pub own: Option<u64>,
 }
 
-/// Everything that the rows of a group name.
+/// Everything that a group's rows reference.
 #[derive(Default)]
 struct Names {
     runs: BTreeMap<StageId, ChunkRun>,
@@ -36,7 +36,8 @@ struct Names {
     payloads: BTreeSet<PayloadId>,
 }
 
-/// What rows name, and a line for each kind of thing that is unfinished. `lost`: nodes whose copies nobody waits for.
+/// The data that rows reference, and one message per kind of unfinished work. `lost`: nodes whose
+/// copies are no longer expected.
 fn names(group: &Group, lost: &[u64]) -> Result<(Names, Vec<String>), EngineError> {
     let view = group.replica.view();
     let mut names = Names::default();
@@ -63,7 +64,7 @@ fn names(group: &Group, lost: &[u64]) -> Result<(Names, Vec<String>), EngineErro
     let counted = read::missing_copies_by_node(&*view)?;
     if counted != missing_by_node {
         unfinished.push(format!(
-            "{}: the list of missing copies names nodes {missing_by_node:?} times, and {counted:?} is counted",
+            "{}: the missing-copies list has {missing_by_node:?} items per node, but the counters say {counted:?}",
             group.id
         ));
     }
@@ -72,7 +73,7 @@ fn names(group: &Group, lost: &[u64]) -> Result<(Names, Vec<String>), EngineErro
         ("items to be released", read::free_list(&*view, 0).count()),
         ("missing copies", awaited),
         (
-            "uploads or more to be given up",
+            "or more uploads to be freed",
             usize::from(read::has_free_uploads(&*view)?),
         ),
     ] {
@@ -83,11 +84,12 @@ fn names(group: &Group, lost: &[u64]) -> Result<(Names, Vec<String>), EngineErro
     Ok((names, unfinished))
 }
 
-/// Frames that rows name, that lie nowhere on this node, and that the list of missing copies does not name.
+/// Frames that rows reference but that are neither stored on this node nor on the missing-copies
+/// list.
 fn unlisted_missing(group: &Group) -> Result<Vec<Item>, EngineError> {
     let (names, _) = names(group, &[])?;
     let view = group.replica.view();
-    // A member that does not count yet, or no more, may lack anything.
+    // A replica that is not yet, or no longer, a full member may be missing anything.
     let counts = |member: &row::Member| {
         member.node == group.replica.node.0 && member.role != row::MemberRole::Learner as i32
     };
@@ -117,8 +119,8 @@ fn unlisted_missing(group: &Group) -> Result<Vec<Item>, EngineError> {
 }
 
 impl Node {
-    /// Groups whose digest, kept by apply, differs from the digest of their rows. Reads all rows. Groups that apply entries meanwhile
-    /// are left out.
+    /// Groups whose digest, maintained by apply, differs from the digest of their rows. Reads all
+    /// rows. Skips groups that apply entries during the check.
     pub fn wrong_digests(&self) -> Result<Vec<String>, KvError> {
         let mut wrong = Vec::new();
         for group in self.router.groups.all() {
@@ -126,7 +128,7 @@ impl Node {
             let rows = digest::recompute(&*group.replica.view()).map_err(unreadable)?;
             if before == group.replica.applied_and_digest() && rows != before.1 {
                 wrong.push(format!(
-                    "{} at entry {}: its digest says {:032x}, its rows {rows:032x}",
+                    "{} at entry {}: digest mismatch: stored {:032x}, computed from rows {rows:032x}",
                     group.id, before.0, before.1
                 ));
             }
@@ -134,9 +136,10 @@ impl Node {
         Ok(wrong)
     }
 
-    /// What still has to end before this disk holds exactly the bytes that rows name: open stages, items that wait for their release
-    /// or for a copy, missing bytes, bytes that nothing names. Looks at places, reads no contents. `lost`: nodes that never come
-    /// back, whose copies may stay missing.
+    /// Everything that must settle before this disk holds exactly the data that rows reference:
+    /// open stages, items waiting for release or for a copy, missing data, and unreferenced data.
+    /// Checks locations without reading contents. `lost`: nodes that will never return, whose
+    /// copies may stay missing.
     pub fn unsettled_storage(&self, lost: &[u64]) -> Result<Vec<String>, KvError> {
         let segments = self.store.places.segments();
         let numbers = segments
@@ -171,20 +174,22 @@ impl Node {
                     Item::Payload(payload) => names.payloads.contains(payload),
                 };
                 if !is_named {
-                    unsettled.push(format!("{}: {item} is kept and nothing names it", group.id));
+                    unsettled.push(format!("{}: {item} is stored but not referenced", group.id));
                 }
             }
         }
         for item in stored.into_values().flatten() {
-            unsettled.push(format!("{item} is kept, and its group is not here"));
+            unsettled.push(format!("{item} is stored, but its group is not on this node"));
         }
         Ok(unsettled)
     }
 
-    /// Frames that rows name, that lie nowhere on this node, and that are not on the list of missing copies. There must never be any.
+    /// Frames that rows reference but that are neither stored on this node nor on the
+    /// missing-copies list. There must never be any.
     ///
-    /// Two kinds of members are left out: one whose log goes on behind its applied rows, because those entries may have dropped the
-    /// frames; and one that came back and has not caught up, because its rows describe this node's earlier membership.
+    /// Two kinds of replicas are skipped: one with unapplied log entries, which may have dropped
+    /// the frames; and one that has rejoined and not caught up, because its rows describe this
+    /// node's earlier membership.
     pub fn unlisted_missing_frames(&self) -> Result<Vec<String>, KvError> {
         let mut unlisted = Vec::new();
         for group in self.router.groups.data() {
@@ -200,7 +205,8 @@ impl Node {
         Ok(unlisted)
     }
 
-    /// Reads every chunk and payload that rows name, from this disk alone. Returns those that do not verify.
+    /// Reads every referenced chunk and payload from this disk only. Returns those that fail
+    /// verification.
     pub async fn damaged_contents(&self) -> Result<Vec<String>, KvError> {
         let mut damaged = Vec::new();
         for group in self.router.groups.data() {
@@ -239,8 +245,8 @@ impl Node {
         of_groups.collect()
     }
 
-    /// What groups hold that should end by itself: transactions, intents, bucket facts that have not reached every group, uploads of
-    /// deleted buckets.
+    /// Pending work that should finish by itself: transactions, intents, bucket state that has not
+    /// reached every group, and uploads of deleted buckets.
     pub fn unfinished_work(&self) -> Result<Vec<String>, KvError> {
         let mut found = Vec::new();
         for group in self.router.groups.all() {
@@ -254,7 +260,7 @@ impl Node {
             let deleted = read::deleted_buckets_in_use(&*view).map_err(unreadable)?;
             for (what, count) in [
                 ("transactions", txns.len()),
-                ("pushes of facts", pushes.len()),
+                ("bucket state pushes", pushes.len()),
                 ("deleted buckets with uploads or parts", deleted.len()),
             ] {
                 if count > 0 {

@@ -1,4 +1,4 @@
-//! Compaction frees room. Nothing is lost for those who read or crash meanwhile.
+//! Compaction frees space, and loses nothing under concurrent reads or crashes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::env::{clock, task};
 use crate::ids::PayloadId;
 use crate::log::*;
 
-/// A table of places in memory, with a durable copy of it.
+/// An in-memory location index with a durable copy.
 #[derive(Default)]
 pub struct Table {
     now: Mutex<BTreeMap<Item, Place>>,
@@ -40,7 +40,7 @@ impl Table {
         self.durable.lock().0.values().any(named)
     }
 
-    /// What a restart finds: the durable copy, and the items that recovery finds in the log.
+    /// The state after a restart: the durable copy plus the items that recovery finds in the log.
     fn restart(&self, seen: &[FoundItem]) {
         let mut now = self.durable.lock().0.clone();
         now.extend(seen.iter().map(|seen| (seen.item, seen.place)));
@@ -147,7 +147,7 @@ async fn fill(log: &Log, table: &Table, indexes: std::ops::Range<u64>) -> Vec<u6
 }
 
 #[test]
-fn dead_segments_go_and_live_items_stay_readable() {
+fn dead_segments_are_deleted_and_live_items_stay_readable() {
     let disk = disk(1);
     let table = Table::default();
     let live = sim::run(1, async {
@@ -190,9 +190,10 @@ fn dead_segments_go_and_live_items_stay_readable() {
     });
 }
 
-/// No place names these segments any more, but a group may still have to send or apply their entries.
+/// No location references these segments, but a group may still need to send or apply their
+/// entries.
 #[test]
-fn segments_with_unpurged_entries_never_go() {
+fn segments_with_unpurged_entries_are_never_deleted() {
     let disk = disk(1);
     sim::run(1, async {
         let log = open(&disk).await.log;
@@ -220,9 +221,10 @@ fn segments_with_unpurged_entries_never_go() {
     });
 }
 
-/// A reader that took a place before the item moved can still read it. A later reader gets the new place.
+/// A reader that got a location before the item moved can still read it. A later reader gets the
+/// new location.
 #[test]
-fn a_reader_of_an_unlinked_segment_finishes() {
+fn reader_of_an_unlinked_segment_finishes() {
     let disk = disk(1);
     sim::run(1, async {
         let log = open(&disk).await.log;
@@ -247,7 +249,7 @@ fn a_reader_of_an_unlinked_segment_finishes() {
 
 /// An item that was dropped or replaced while it moved stays dropped or replaced.
 #[test]
-fn moving_never_brings_back_what_was_dropped_meanwhile() {
+fn compaction_never_resurrects_a_dropped_item() {
     let disk = disk(1);
     sim::run(1, async {
         let log = open(&disk).await.log;
@@ -287,9 +289,10 @@ fn damaged_items_are_not_moved() {
     });
 }
 
-/// Until places are recorded, the stream is not complete up to them: a restart must find these items again.
+/// The index is not complete past items whose locations are unrecorded, because a restart must find
+/// them again.
 #[test]
-fn places_are_complete_only_up_to_what_was_recorded() {
+fn index_is_complete_only_up_to_recorded_locations() {
     let disk = disk(1);
     sim::run(1, async {
         let log = open(&disk).await.log;
@@ -339,9 +342,9 @@ fn places_are_complete_only_up_to_what_was_recorded() {
     });
 }
 
-/// A crash at any operation of compaction: every live item is where the recovered table says.
+/// After a crash at any compaction operation, every live item is where the recovered index says.
 #[test]
-fn a_crash_at_any_moment_of_compaction_loses_nothing() {
+fn crash_at_any_point_of_compaction_loses_nothing() {
     let start = disk(1);
     let table = Table::default();
     let live = sim::run(1, async {

@@ -1,5 +1,5 @@
-//! At whatever moment a crash comes, and whatever a power cut keeps, the log recovers a prefix of its history with
-//! everything that was acknowledged. Recovery itself may crash at any of its operations.
+//! Whenever a crash occurs, and whatever survives a power failure, the log recovers a prefix of its
+//! history that includes everything acknowledged. Recovery itself may crash at any operation.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::harness::*;
 use crate::env::sim::{self, Choice, Fault, OpKind, SimDisk};
 use crate::log::*;
 
-/// A disk as it was right before an operation, and what was acknowledged by then.
+/// The disk just before an operation, and the steps acknowledged by then.
 pub struct Moment {
     pub disk: SimDisk,
     pub acked: Vec<bool>,
@@ -65,8 +65,8 @@ fn survive(
         let told = reopen(&shallow, async |opened| {
             check(&opened, &Base::default(), history, &moment.acked).await
         });
-        // The node may have answered with recovered entries, or applied them. A power cut right after must not lose
-        // them.
+        // The node may have served or applied the recovered entries, so a power failure right
+        // afterward must not lose them.
         let later = shallow.after_power_cut(&Choice::None);
         reopen(&later, async |opened| check(&opened, &told, &[], &[]).await);
         if !deep {
@@ -104,7 +104,7 @@ fn append(group: crate::ids::GroupId, term: u64, from: u64, count: u64, len: usi
 
 /// Each kind of record alone, and together with others in one batch.
 #[test]
-fn a_crash_at_any_moment_keeps_what_was_acknowledged() {
+fn crash_at_any_point_keeps_acknowledged_writes() {
     let history = vec![
         vec![
             Step::Vote(G1, b"one"),
@@ -129,7 +129,7 @@ fn a_crash_at_any_moment_keeps_what_was_acknowledged() {
 
 /// Segments are sealed; the next ones begin with standing records.
 #[test]
-fn a_crash_while_a_segment_rolls_loses_nothing() {
+fn crash_during_a_segment_roll_loses_nothing() {
     let history: Vec<Vec<Step>> = (0..6)
         .map(|n| {
             vec![
@@ -142,7 +142,8 @@ fn a_crash_while_a_segment_rolls_loses_nothing() {
     assert!(recovered > 200, "only {recovered} states");
 }
 
-/// Ends a process at each fsync of the log's directory. The next one fills some segments, and loses power at any moment.
+/// Kills a process at each fsync of the log's directory. The next process fills some segments and
+/// loses power at any point.
 fn power_cuts_after_a_restart(end_at: impl Fn(&SimDisk, u64)) {
     let rolling = |group: crate::ids::GroupId| -> Vec<Vec<Step>> {
         let steps = |n: u64| {
@@ -162,14 +163,14 @@ fn power_cuts_after_a_restart(end_at: impl Fn(&SimDisk, u64)) {
         end_at(&disk, fsync.number);
         sim::run(2, async {
             if let Ok(opened) = open_with(&disk, small(), CompleteUpTo::default()).await {
-                // What was acknowledged before the failure is in `acked`.
+                // `acked` records the steps acknowledged before the failure.
                 let _ = perform(&opened.log, &before, &acked).await;
             }
         });
         let base = reopen(&disk.after_kill(), async |opened| {
             check(&opened, &Base::default(), &before, &acked.now()).await
         });
-        // Or the fsync for the next spare would come in time, by chance.
+        // Without this delay, the next spare's fsync would happen to arrive in time.
         let (slow, late) = (disk.after_kill(), Fault::Delay(Duration::from_secs(1)));
         slow.fail_rate(OpKind::SyncDir, 1_000_000, late);
         let moments = moments(&slow, &small(), &after);
@@ -182,21 +183,22 @@ fn power_cuts_after_a_restart(end_at: impl Fn(&SimDisk, u64)) {
     }
 }
 
-/// Seed 8007264: the next start took the segment for durable and filled it, and a power cut took it whole.
+/// The next startup must not assume that the segment's name is durable, or a power failure loses
+/// the whole segment (seed 8007264).
 #[test]
-fn a_segment_whose_name_failed_to_sync_survives_a_later_power_cut() {
+fn segment_with_failed_directory_fsync_survives_a_later_power_cut() {
     power_cuts_after_a_restart(|disk, op| disk.fail_at(op, Fault::Eio));
 }
 
 #[test]
-fn a_segment_that_was_named_right_before_a_kill_survives_a_later_power_cut() {
+fn segment_renamed_just_before_a_kill_survives_a_later_power_cut() {
     power_cuts_after_a_restart(SimDisk::crash_at);
 }
 
-/// Without an fsync for each batch the unsynced tail is long, and a change of segments lies in it. Whatever a power
-/// cut keeps on either side, also during recovery, a prefix is recovered.
+/// Without an fsync per batch, the unsynced tail is long and spans a segment roll. Whatever a power
+/// failure preserves on either side, even during recovery, a prefix is recovered.
 #[test]
-fn a_torn_tail_that_reaches_over_a_roll_leaves_a_prefix() {
+fn torn_tail_spanning_a_segment_roll_leaves_a_prefix() {
     let options = LogOptions {
         fsync: FsyncPolicy::Never,
         ..small()
@@ -225,9 +227,10 @@ fn a_torn_tail_that_reaches_over_a_roll_leaves_a_prefix() {
     assert!(recovered > 200, "only {recovered} states");
 }
 
-/// What survives a kill is used only after it was made durable, even if several attempts are needed.
+/// Data that survives a kill is used only after it has been made durable, even if that takes
+/// several attempts.
 #[test]
-fn a_power_cut_at_any_moment_of_recovery_loses_nothing() {
+fn power_cut_at_any_point_of_recovery_loses_nothing() {
     let history = vec![
         vec![
             append(G1, 1, 0, 3, 900),
@@ -240,10 +243,11 @@ fn a_power_cut_at_any_moment_of_recovery_loses_nothing() {
     assert!(recovered > 100, "only {recovered} states");
 }
 
-/// One crash after another on the same disk: records that an earlier recovery cut off must never be taken for new
-/// ones. With `interval` and `never` acknowledged records may be lost, but only from the end; votes stay.
+/// Repeated crashes on the same disk: records that an earlier recovery truncated must never be
+/// mistaken for new ones. With `interval` and `never`, acknowledged records may be lost, but only
+/// from the end; votes survive.
 #[test]
-fn crash_after_crash_leaves_a_prefix_each_time() {
+fn repeated_crashes_always_leave_a_prefix() {
     let policies = [
         FsyncPolicy::Always,
         FsyncPolicy::Interval(Duration::from_millis(5)),

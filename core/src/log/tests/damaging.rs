@@ -1,4 +1,5 @@
-//! Damage concerns only the groups and items whose bytes are damaged. Wrong bytes are never returned.
+//! Damage affects only the groups and items whose bytes are damaged. Corrupt data is never
+//! returned.
 
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ impl Liveness for Just {
     }
 }
 
-/// What a group's log reports.
+/// The state that a group's log reports.
 #[derive(Clone, PartialEq, Debug)]
 struct Group {
     state: LogState,
@@ -123,7 +124,7 @@ fn look(disk: &SimDisk) -> Found {
     })
 }
 
-/// What a flipped bit may do to `sound`.
+/// The damage that a bit flip may cause to the intact log `sound`.
 fn expected(sound: &Found, what: What) -> Vec<GroupDamage> {
     let mut group_damages: Vec<GroupDamage> = sound
         .groups
@@ -216,7 +217,7 @@ fn flip_everything(disk: &SimDisk, stream: Stream, rolled: bool) -> usize {
                     Err(error) => assert!(matches!(error, ReadError::Damaged(_)), "{context}"),
                 }
             }
-            // Payloads in the blob stream are checked by those who read them.
+            // Payloads in the blob stream are verified by their readers.
             let unseen = stream == Stream::Blob && matches!(spot.what, What::Payload(_));
             let harmless = unseen
                 || spot.what == What::Padding
@@ -224,7 +225,7 @@ fn flip_everything(disk: &SimDisk, stream: Stream, rolled: bool) -> usize {
             assert_eq!(
                 found.damage.is_empty(),
                 harmless,
-                "damage is told: {context}"
+                "damage must be reported: {context}"
             );
             // Another start reports the same damage, except for what was repaired.
             let again = look(&bad);
@@ -245,20 +246,20 @@ fn flip_everything(disk: &SimDisk, stream: Stream, rolled: bool) -> usize {
 }
 
 #[test]
-fn one_flipped_bit_in_the_meta_stream_affects_only_what_it_touches() {
+fn bit_flip_in_the_meta_stream_affects_only_what_it_touches() {
     let flips = flip_everything(&full_log(false), Stream::Meta, false);
     assert!(flips > 600, "{flips}");
 }
 
 #[test]
-fn one_flipped_bit_in_the_blob_stream_affects_only_what_it_touches() {
+fn bit_flip_in_the_blob_stream_affects_only_what_it_touches() {
     let flips = flip_everything(&full_log(false), Stream::Blob, false);
     assert!(flips > 200, "{flips}");
 }
 
 /// Standing records in later segments repeat the votes of earlier ones.
 #[test]
-fn one_flipped_bit_in_any_of_several_segments_affects_only_what_it_touches() {
+fn bit_flip_in_any_of_several_segments_affects_only_what_it_touches() {
     let flips = flip_everything(&full_log(true), Stream::Meta, true);
     assert!(flips > 400, "{flips}");
 }
@@ -282,7 +283,7 @@ async fn declare_repaired(log: &Log, group: GroupId) {
 
 /// The log must remember that a vote was lost, even after the segment with that vote is deleted.
 #[test]
-fn a_lost_vote_stays_lost_until_the_group_is_repaired() {
+fn lost_vote_stays_lost_until_the_group_is_repaired() {
     let disk = full_log(false);
     flip(&disk, |what| {
         what == What::RecordHeader(Subject::Vote { group: G1 })
@@ -313,7 +314,7 @@ fn a_lost_vote_stays_lost_until_the_group_is_repaired() {
 
 /// A later vote replaces the lost one.
 #[test]
-fn a_new_vote_replaces_a_lost_one() {
+fn new_vote_replaces_a_lost_one() {
     let disk = full_log(false);
     flip(&disk, |what| {
         what == What::Head(Subject::Vote { group: G2 })
@@ -331,7 +332,7 @@ fn a_new_vote_replaces_a_lost_one() {
 
 /// A checkpoint that covers damaged entries repairs the log; so does truncating them.
 #[test]
-fn a_damaged_entry_is_gone_once_it_is_purged_or_truncated() {
+fn purge_or_truncation_clears_a_damaged_entry() {
     let of = |index| Subject::Entry {
         group: G1,
         id: id(2, index),
@@ -349,7 +350,7 @@ fn a_damaged_entry_is_gone_once_it_is_purged_or_truncated() {
             assert_eq!(
                 before.len() as u64,
                 index - 1,
-                "what lies before it is fine"
+                "earlier entries are intact"
             );
             match purge {
                 true => log.purged(G1, id(2, index)).await.unwrap(),
@@ -363,10 +364,10 @@ fn a_damaged_entry_is_gone_once_it_is_purged_or_truncated() {
     }
 }
 
-/// A damaged payload concerns one object, not the group: an entry is applied without its payload, and only sent with
-/// it.
+/// A damaged payload affects one object, not the group: an entry can be applied without its
+/// payload, but not sent without it.
 #[test]
-fn an_entry_with_a_damaged_payload_is_applied_but_never_sent() {
+fn entry_with_a_damaged_payload_is_applied_but_never_sent() {
     let disk = full_log(false);
     let subject = Subject::Entry {
         group: G1,
@@ -410,8 +411,8 @@ fn layout_position(disk: &SimDisk, subject: Subject) -> Position {
         .position
 }
 
-/// The headers of a batch and of a record in it are damaged. Nothing shows whose record it was, so every group must
-/// doubt the end of its log.
+/// The headers of a batch and of one of its records are damaged. The record's group is unknown, so
+/// every group's tail is suspect.
 #[test]
 fn unidentified_damage_affects_every_group_until_a_standing_record() {
     for rolls in [false, true] {
@@ -440,7 +441,7 @@ fn unidentified_damage_affects_every_group_until_a_standing_record() {
                 .iter()
                 .map(|damage| damage.scope.clone());
             assert!(scopes.clone().any(|scope| scope == DamageScope::AllGroups));
-            // Entry 0 of G2 is lost in either case. Its neighbours or the standing record show that.
+            // Entry 0 of G2 is lost in either case, as its neighbors or the standing record show.
             assert!(
                 opened.log.group_damage(G2).tail_lost || opened.log.group_damage(G2).entries == [0]
             );
@@ -448,15 +449,15 @@ fn unidentified_damage_affects_every_group_until_a_standing_record() {
             assert_eq!(
                 (g1.tail_lost, g1.vote_lost),
                 (!rolls, false),
-                "a later vote is there"
+                "a later vote exists"
             );
         });
     }
 }
 
-/// The unsynced batch behind the last acknowledged one is no damage, whatever is left of it.
+/// The unsynced batch after the last acknowledged one is not damage, however much of it survives.
 #[test]
-fn the_torn_tail_is_cut_and_not_called_damage() {
+fn torn_tail_is_truncated_and_not_reported_as_damage() {
     let disk = full_log(false);
     sim::run(1, async {
         let opened = open(&disk).await;
@@ -479,10 +480,10 @@ fn the_torn_tail_is_cut_and_not_called_damage() {
     }
 }
 
-/// Behind a cut, old intact records lie at old positions. A torn batch written over them must not make them valid
-/// again.
+/// Old intact records remain at their positions past a truncation point. A torn batch written over
+/// them must not make them valid again.
 #[test]
-fn a_record_of_an_earlier_opening_is_not_taken_for_one_of_a_torn_batch() {
+fn record_of_an_earlier_incarnation_is_not_part_of_a_torn_batch() {
     let disk = full_log(false);
     let subject = Subject::Entry {
         group: G1,
@@ -520,9 +521,9 @@ fn a_record_of_an_earlier_opening_is_not_taken_for_one_of_a_torn_batch() {
     assert_eq!(found.groups[0].1.state.last, Some(id(2, 5)));
 }
 
-/// Users choose bytes that recovery reads through. This user knows everything but the log's secret.
+/// Users control bytes that recovery scans. This user knows everything except the log's secret.
 #[test]
-fn bytes_of_a_user_are_not_taken_for_a_batch() {
+fn user_data_is_not_mistaken_for_a_batch() {
     use crate::log::batch::{BatchSequence, lay_out};
     let forged = |position, log_id| {
         let incarnation = 9;
@@ -587,7 +588,7 @@ fn bytes_of_a_user_are_not_taken_for_a_batch() {
 
 /// The batch that records a cut may be damaged later. What follows it must still be found.
 #[test]
-fn a_damaged_opening_batch_in_the_middle_of_a_cut_one_hides_nothing() {
+fn damaged_opening_batch_inside_a_truncated_batch_hides_nothing() {
     let disk = full_log(false);
     sim::run(1, async {
         let opened = open(&disk).await;
@@ -648,7 +649,7 @@ fn a_damaged_opening_batch_in_the_middle_of_a_cut_one_hides_nothing() {
 
 /// The record that removes the group cannot be read, but the next segment's standing records do not name the group.
 #[test]
-fn a_group_whose_removal_was_lost_does_not_come_back() {
+fn group_stays_removed_when_its_removal_record_is_lost() {
     let disk = full_log(true);
     let gone = GroupId(9);
     assert_eq!(
@@ -678,7 +679,7 @@ fn a_group_whose_removal_was_lost_does_not_come_back() {
 
 /// An intact record of a kind that this version does not know: opening fails and changes nothing.
 #[test]
-fn a_record_from_the_future_stops_the_reader() {
+fn record_from_a_newer_version_fails_the_open() {
     let disk = full_log(false);
     let spots = layout(&disk, Stream::Meta);
     let vote = What::RecordHeader(Subject::Vote { group: G1 });
@@ -703,7 +704,7 @@ fn a_record_from_the_future_stops_the_reader() {
 
 /// Both copies of a header are damaged. The file's name and the other segments have everything that they contained.
 #[test]
-fn a_lost_header_page_is_written_again() {
+fn lost_header_page_is_rewritten() {
     let disk = full_log(true);
     let sound = look(&disk.after_kill());
     let path = dir().join("meta-0000000002.seg");
@@ -718,7 +719,7 @@ fn a_lost_header_page_is_written_again() {
 
 /// A file of another log, or under the name of another segment, is an operator's mistake, not damage.
 #[test]
-fn a_foreign_segment_stops_the_start() {
+fn foreign_segment_fails_the_open() {
     let disk = full_log(true);
     let other = {
         let other = super::harness::disk(2);
@@ -779,7 +780,7 @@ fn reads_that_fail_during_recovery_lose_nothing() {
     assert_eq!(disk.digest(), before);
 }
 
-/// Intact entries before a damaged one are returned, also if the request asks for more.
+/// Intact entries before a damaged one are returned, even if more were requested.
 #[test]
 fn entries_before_a_damaged_one_are_returned() {
     let disk = full_log(false);
@@ -804,7 +805,7 @@ fn entries_before_a_damaged_one_are_returned() {
 
 /// Includes the cuts that remove only padding, after which the last record still verifies.
 #[test]
-fn a_segment_truncated_at_any_boundary_opens_and_reports_the_loss() {
+fn segment_truncated_at_any_boundary_opens_and_reports_the_loss() {
     let whole = full_log(false);
     for stream in Stream::ALL {
         let spots = layout(&whole, stream);

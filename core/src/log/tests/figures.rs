@@ -1,4 +1,4 @@
-//! Measurements of the log on a real disk, run by hand with optimisation:
+//! Measurements of the log on a real disk, run by hand with optimization:
 //! `MINIKV_FIGURES_DIR=/some/dir cargo test --profile release -p minikv-core log::tests::figures -- --ignored
 //! --nocapture`
 

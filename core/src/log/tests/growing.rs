@@ -1,4 +1,5 @@
-//! Segments are short in a small log. As it grows, new ones are longer, and spares are exchanged for longer ones.
+//! Segments are short in a small log. As it grows, new segments are longer, and spares are replaced
+//! by longer ones.
 
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ async fn settle() {
     clock::sleep(Duration::from_millis(1500)).await;
 }
 
-/// Lengths of the segments of a stream, in their order. The last one is the spare.
+/// Lengths of a stream's segments, in sequence. The last one is the spare.
 fn lengths(disk: &SimDisk, stream: Stream) -> Vec<u64> {
     let files = disk.files().into_iter();
     let of_stream = files.filter(|(path, _)| {
@@ -44,9 +45,9 @@ fn lengths(disk: &SimDisk, stream: Stream) -> Vec<u64> {
     of_stream.map(|(_, length)| length).collect()
 }
 
-/// `du` of a new store was 1.1 GB.
+/// A new store must not preallocate much disk space.
 #[test]
-fn an_empty_log_takes_little_room() {
+fn empty_log_uses_little_space() {
     let disk = disk(1);
     sim::run(1, async {
         let opened = open_with(&disk, LogOptions::default(), CompleteUpTo::default()).await;
@@ -54,7 +55,7 @@ fn an_empty_log_takes_little_room() {
         let space = disk.space(dir()).unwrap();
         let taken = space.capacity - space.free;
         assert!(taken <= 81 << 20, "{taken} bytes");
-        // What a full disk needs is there all the same.
+        // The space needed on a full disk is still reserved.
         let room = log.room();
         assert!(room.ballast_whole && room.meta_left > 6 << 20 && room.blob_left > 7 << 20);
         assert_eq!(room.soft_mark, 2 * (256 << 20) + 2 * (64 << 20));
@@ -62,7 +63,7 @@ fn an_empty_log_takes_little_room() {
 }
 
 #[test]
-fn spares_grow_with_the_log_also_in_an_idle_stream() {
+fn spares_grow_with_the_log_even_in_an_idle_stream() {
     let disk = disk(1);
     let history = steps(0..60);
     sim::run(1, async {
@@ -70,7 +71,8 @@ fn spares_grow_with_the_log_also_in_an_idle_stream() {
         let log = opened.unwrap().log;
         assert_eq!(lengths(&disk, Stream::Meta), [16 << 10; 2]);
         for list in &history {
-            // Only entries: what compaction moves goes to the blob stream, which has not been written.
+            // Write only entries, so that the blob stream, which receives compacted items, stays
+            // idle.
             perform(
                 &log,
                 std::slice::from_ref(&list[..1].to_vec()),
@@ -94,9 +96,9 @@ fn spares_grow_with_the_log_also_in_an_idle_stream() {
     });
 }
 
-/// A crash at any operation while spares are exchanged, and any power cut then, loses nothing.
+/// A crash or power failure at any operation while spares are replaced loses nothing.
 #[test]
-fn a_crash_while_a_spare_is_exchanged_loses_nothing() {
+fn crash_while_replacing_a_spare_loses_nothing() {
     let disk = disk(1);
     let (before, after) = (steps(0..14), steps(14..20));
     sim::run(1, async {
@@ -124,9 +126,10 @@ fn a_crash_while_a_spare_is_exchanged_loses_nothing() {
     }
 }
 
-/// On a full disk a little room is enough to go on deleting, and the spare is exchanged once there is more.
+/// On a full disk, a little space is enough to keep deleting, and the spare is replaced once more
+/// is free.
 #[test]
-fn a_full_disk_makes_do_with_a_short_spare() {
+fn full_disk_falls_back_to_a_short_spare() {
     let disk = disk(1);
     disk.set_capacity(4 << 20);
     sim::run(1, async {
@@ -173,9 +176,10 @@ fn a_full_disk_makes_do_with_a_short_spare() {
     });
 }
 
-/// Segments of the released version have one length, whatever the log holds. The next ones are as long.
+/// The released version writes fixed-length segments, regardless of the log's size. New segments
+/// keep that length.
 #[test]
-fn a_log_of_long_segments_goes_on_with_long_ones() {
+fn log_with_long_segments_continues_with_long_ones() {
     let disk = disk(1);
     sim::run(1, async {
         let fixed = LogOptions {

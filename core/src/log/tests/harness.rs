@@ -17,7 +17,7 @@ use crate::log::{
     LogId, LogOptions, Place, Recovered, WrittenItems,
 };
 
-/// Where the logs of these tests lie.
+/// The log directory in these tests.
 pub fn dir() -> &'static Path {
     Path::new("/node/log")
 }
@@ -291,7 +291,7 @@ pub fn random_steps(
                 0..=4 => {
                     let from = last.map_or(0, |last| last + 1);
                     let term = u64::from(rng.next_u32() % 3);
-                    // Few sizes, so that old and new records often lie at the same positions.
+                    // Use few sizes, so that old and new records often have the same positions.
                     let len = [0, 8, 1000, 2500][rng.next_u32() as usize % 4];
                     let count = 1 + u64::from(rng.next_u32() % 3);
                     let entries = (from..from + count)
@@ -369,7 +369,7 @@ pub async fn perform(log: &Log, history: &[Vec<Step>], acked: &Acked) -> Result<
     Ok(())
 }
 
-/// What is known to be durable before a history begins.
+/// The state known to be durable before a history begins.
 #[derive(Clone, Default)]
 pub struct Base {
     pub groups: BTreeMap<GroupId, Model>,

@@ -11,7 +11,7 @@ use crate::log::place::Position;
 use crate::log::record::{self, RecordHeader, Subject};
 use crate::log::segment::{FIRST_BATCH, HeaderPage, Segment, SegmentHeader};
 
-/// What some bytes of a segment contain.
+/// The kind of data in a byte range of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum What {
     SegmentHeader,
@@ -45,7 +45,7 @@ pub fn log_id(disk: &SimDisk) -> u64 {
     header.log_id
 }
 
-/// Every range of a stream, in order.
+/// Every range of a stream, in position order.
 pub fn layout(disk: &SimDisk, stream: Stream) -> Vec<Spot> {
     let log_id = log_id(disk);
     let mut spots: Vec<Spot> = Vec::new();

@@ -1,4 +1,4 @@
-//! Descriptors, memory and the work of a start do not grow with the number of segments.
+//! Descriptors, memory and startup work do not grow with the number of segments.
 
 use super::harness::*;
 use crate::env::sim::{self, OpKind};
@@ -14,7 +14,7 @@ fn options() -> LogOptions {
     }
 }
 
-/// Fills about a hundred blob segments. Returns the place of each frame.
+/// Fills about a hundred blob segments. Returns each frame's location.
 async fn fill(log: &Log) -> Vec<Place> {
     let mut places = Vec::new();
     for ordinal in 0..FRAMES {
@@ -46,7 +46,7 @@ fn open_files_and_batch_starts_are_bounded() {
 }
 
 #[test]
-fn a_start_reads_no_sealed_segment_that_the_index_covers() {
+fn startup_reads_no_sealed_segment_that_the_index_covers() {
     let disk = disk(1);
     let (places, complete) = sim::run(1, async {
         let log = open(&disk).await.log;
@@ -65,9 +65,10 @@ fn a_start_reads_no_sealed_segment_that_the_index_covers() {
     });
 }
 
-/// A start suspects a segment that is shorter than the one before. The check must find the others.
+/// Startup only inspects a segment that is shorter than its predecessor. The file check must find
+/// the others.
 #[test]
-fn the_check_finds_a_truncated_segment_that_no_start_reads() {
+fn file_check_finds_a_truncated_segment_that_startup_skips() {
     use crate::env::disk::{Disk, Open};
     let disk = disk(1);
     let complete = sim::run(1, async {

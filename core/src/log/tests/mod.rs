@@ -1,7 +1,7 @@
 //! Tests of the whole log on the simulated disk.
 //!
 //! `harness` has small options, functions to open and write, and a model of the expected contents of each group's log.
-//! Each of the other files tests one kind of promise.
+//! Each of the other files tests one kind of guarantee.
 
 #![allow(clippy::unwrap_used)]
 

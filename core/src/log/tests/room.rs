@@ -1,4 +1,5 @@
-//! A full disk refuses writes that take room, accepts those that free room, and recovers without a restart.
+//! A full disk rejects writes that consume space, accepts those that free space, and recovers
+//! without a restart.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ async fn settle() {
     clock::sleep(Duration::from_millis(300)).await;
 }
 
-/// Fills the disk with another file, up to `left` bytes.
+/// Fills the disk with another file, leaving `left` bytes free.
 pub fn fill(disk: &SimDisk, left: u64) {
     use crate::env::disk::Disk;
     let free = disk.space(dir()).unwrap().free;
@@ -44,7 +45,7 @@ fn small_disk() -> SimDisk {
 }
 
 #[test]
-fn a_full_disk_stops_ordinary_writes_and_no_others() {
+fn full_disk_rejects_only_ordinary_writes() {
     let disk = small_disk();
     sim::run(1, async {
         let log = open_with(&disk, options(), CompleteUpTo::default())
@@ -65,7 +66,7 @@ fn a_full_disk_stops_ordinary_writes_and_no_others() {
         settle().await;
         assert_eq!(admitted(&log), [true, true, true]);
 
-        // The disk is full. Writes take room from the ballast, and part of it is kept for votes.
+        // The disk is full. Writes use the reserved space, part of which is kept for votes.
         fill(&disk, 0);
         settle().await;
         let mut index = 0;
@@ -82,7 +83,8 @@ fn a_full_disk_stops_ordinary_writes_and_no_others() {
             log.voted(G1, b"votes always find room").await.unwrap();
         }
 
-        // There is room again: first the ballast is restored, then ordinary writes are accepted. No restart is needed.
+        // Space is available again: the reserved space is restored first, then ordinary writes are
+        // accepted. No restart is needed.
         empty(&disk);
         settle().await;
         assert_eq!(admitted(&log), [true, true, true]);
@@ -95,9 +97,10 @@ fn a_full_disk_stops_ordinary_writes_and_no_others() {
     });
 }
 
-/// The free room is measured now and then. Deletes that come faster must not use up what votes need.
+/// Free space is measured only periodically. A burst of deletes in between must not use up the
+/// space that votes need.
 #[test]
-fn a_burst_of_deletes_on_a_full_disk_leaves_room_for_votes() {
+fn delete_burst_on_a_full_disk_leaves_space_for_votes() {
     let disk = small_disk();
     sim::run(1, async {
         let options = LogOptions {
@@ -112,19 +115,19 @@ fn a_burst_of_deletes_on_a_full_disk_leaves_room_for_votes() {
         while log.room().admits(WriteKind::Releasing) {
             let written = log.appended(G1, vec![entry(1, index, 100, 1000)]);
             let written = clock::timeout(Duration::from_secs(1), written).await;
-            written.expect("it waits for room").unwrap();
+            written.expect("must not wait for space").unwrap();
             index += 1;
         }
         for _ in 0..5 {
             let voted = clock::timeout(Duration::from_secs(1), log.voted(G1, b"a vote")).await;
-            voted.expect("it waits for room").unwrap();
+            voted.expect("must not wait for space").unwrap();
         }
     });
 }
 
-/// Admission should prevent this. If it happens all the same, nothing fails, and nothing is lost.
+/// Admission should prevent this. If it happens anyway, nothing fails and nothing is lost.
 #[test]
-fn entries_without_a_segment_wait_for_room() {
+fn entries_without_a_segment_wait_for_space() {
     let disk = small_disk();
     sim::run(1, async {
         let log = open_with(&disk, options(), CompleteUpTo::default())
@@ -150,9 +153,10 @@ fn entries_without_a_segment_wait_for_room() {
     });
 }
 
-/// Another program has filled the disk after these frames were admitted. Their uploads must get an answer.
+/// Another program fills the disk after these frames were admitted. Their uploads must still get a
+/// response.
 #[test]
-fn frames_that_find_no_room_are_refused_and_the_log_goes_on() {
+fn frames_are_rejected_on_a_full_disk_and_the_log_continues() {
     const LEN: usize = 5000;
     let disk = small_disk();
     let written = sim::run(1, async {
@@ -164,7 +168,7 @@ fn frames_that_find_no_room_are_refused_and_the_log_goes_on() {
         let queued: Vec<_> = jobs.map(|frames| log.append_frames(frames)).collect();
         let all = futures::future::join(futures::future::join_all(queued), log.sync());
         let answered = clock::timeout(Duration::from_millis(50), all).await;
-        let (answers, synced) = answered.expect("they wait for room");
+        let (answers, synced) = answered.expect("must not wait for space");
         synced.unwrap();
         let fitted = answers.iter().take_while(|answer| answer.is_ok()).count();
         assert_eq!(fitted, 3, "two segments' worth");
@@ -186,7 +190,7 @@ fn frames_that_find_no_room_are_refused_and_the_log_goes_on() {
 }
 
 #[test]
-fn a_log_that_waits_for_room_can_be_closed() {
+fn log_waiting_for_space_can_be_closed() {
     let disk = small_disk();
     let acknowledged = sim::run(1, async {
         let opened = open_with(&disk, options(), CompleteUpTo::default()).await;
@@ -201,7 +205,7 @@ fn a_log_that_waits_for_room_can_be_closed() {
         let waiting: Vec<_> = (0..80).map(queue).collect();
         settle().await;
         let closed = clock::timeout(Duration::from_millis(50), log.close()).await;
-        assert_eq!(closed.expect("it waits for room"), Err(LogError::Full));
+        assert_eq!(closed.expect("must not wait for space"), Err(LogError::Full));
         let answers = futures::future::try_join_all(waiting).await.unwrap();
         assert_eq!(answers[79], Err(LogError::Full));
         answers.iter().take_while(|answer| answer.is_ok()).count()
@@ -213,21 +217,21 @@ fn a_log_that_waits_for_room_can_be_closed() {
 }
 
 #[test]
-fn closing_writes_what_is_queued_however_many_segments_that_takes() {
+fn close_writes_all_queued_jobs_across_segments() {
     let disk = small_disk();
     sim::run(1, async {
         let opened = open_with(&disk, options(), CompleteUpTo::default()).await;
         let log = opened.unwrap().log;
         let written = log.append_frames((0..40).map(|at| frame(at, 5000)).collect());
         let closed = clock::timeout(Duration::from_secs(5), log.close()).await;
-        closed.expect("it waits for a segment").unwrap();
+        closed.expect("must not wait for a segment forever").unwrap();
         assert_eq!(written.await.unwrap().places.len(), 40);
     });
 }
 
-/// A checkpoint on a full disk takes its room from the ballast.
+/// A checkpoint on a full disk uses the reserved space.
 #[test]
-fn the_overlays_part_of_the_ballast_is_lent_and_taken_back() {
+fn reserved_checkpoint_space_is_lent_and_reclaimed() {
     let disk = small_disk();
     let free = |disk: &SimDisk| {
         use crate::env::disk::Disk;
@@ -254,7 +258,7 @@ fn the_overlays_part_of_the_ballast_is_lent_and_taken_back() {
     });
 }
 
-/// On a small disk the two budgets must leave room for other files.
+/// On a small disk, the two budgets must leave space for other files.
 #[test]
 fn segments_and_budgets_fit_the_disk() {
     let options = LogOptions::default();

@@ -1,4 +1,5 @@
-//! Acknowledged writes are durable, and readable at once. What the disk refuses is never acknowledged.
+//! Acknowledged writes are durable and immediately readable. A write that the disk rejects is never
+//! acknowledged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use crate::env::{clock, task};
 use crate::log::*;
 
 #[test]
-fn what_was_acknowledged_is_there_after_a_power_cut() {
+fn acknowledged_writes_survive_a_power_cut() {
     let disk = disk(1);
     sim::run(1, async {
         let opened = open(&disk).await;
@@ -43,7 +44,7 @@ fn what_was_acknowledged_is_there_after_a_power_cut() {
 
 /// Hundreds of callers share a few fsyncs.
 #[test]
-fn one_fsync_serves_everybody_who_waits() {
+fn one_fsync_serves_all_waiting_callers() {
     let disk = disk(1);
     let sync = (Duration::from_millis(1), Duration::from_millis(1));
     disk.set_latency(sim::Latency {
@@ -151,7 +152,7 @@ fn payload(term: u64, index: u64) -> crate::ids::PayloadId {
 /// After a failed fsync the kernel marks the pages as clean, though their bytes may be lost. A second fsync would
 /// report success.
 #[test]
-fn a_failed_write_or_fsync_acknowledges_nothing_ever_again() {
+fn nothing_is_acknowledged_after_a_failed_write_or_fsync() {
     for (kind, fault) in [
         (OpKind::Sync, Fault::Eio),
         (OpKind::Sync, Fault::Enospc),
@@ -188,9 +189,9 @@ fn a_failed_write_or_fsync_acknowledges_nothing_ever_again() {
     }
 }
 
-/// Faults at every operation of a history, one at a time: no panic, no false acknowledgement, and the log recovers.
+/// Faults at every operation of a history, one at a time: no panic, no false acknowledgment, and the log recovers.
 #[test]
-fn a_fault_at_any_operation_loses_nothing_acknowledged() {
+fn fault_at_any_operation_loses_no_acknowledged_write() {
     let history = vec![
         vec![
             Step::Vote(G1, b"v"),
@@ -258,7 +259,7 @@ fn a_fault_at_any_operation_loses_nothing_acknowledged() {
 
 /// Memory keeps only the newest entries; older ones are read from the disk.
 #[test]
-fn entries_that_left_memory_are_read_back() {
+fn evicted_entries_are_read_from_disk() {
     let disk = disk(1);
     sim::run(1, async {
         let options = LogOptions {
@@ -298,9 +299,9 @@ fn entries_that_left_memory_are_read_back() {
     });
 }
 
-/// After a clean shutdown there is nothing to write again, and the tail is covered.
+/// After a clean shutdown, nothing needs rewriting and the tail is covered.
 #[test]
-fn a_graceful_end_leaves_nothing_to_do() {
+fn clean_shutdown_leaves_nothing_to_recover() {
     for fsync in [FsyncPolicy::Always, FsyncPolicy::Never] {
         let disk = disk(1);
         let end = sim::run(1, async {
@@ -328,9 +329,9 @@ fn a_graceful_end_leaves_nothing_to_do() {
     }
 }
 
-/// What may be lost with a policy other than `always`.
+/// Limits on data loss under policies other than `always`.
 #[test]
-fn votes_are_durable_under_every_policy_and_intervals_end() {
+fn votes_are_always_durable_and_entries_after_the_interval() {
     let disk = disk(1);
     sim::run(1, async {
         let fsync = FsyncPolicy::Interval(Duration::from_millis(50));
@@ -355,7 +356,7 @@ fn votes_are_durable_under_every_policy_and_intervals_end() {
 
 /// Dropping the last handle ends the log at once, and another one may be opened in the same directory.
 #[test]
-fn a_dropped_log_writes_nothing_more() {
+fn dropped_log_writes_nothing_more() {
     let disk = disk(1);
     sim::run(1, async {
         let log = open(&disk).await.log;
@@ -372,7 +373,7 @@ fn a_dropped_log_writes_nothing_more() {
 
 /// The same seed and the same calls give the same operations on the disk, in the same order, byte for byte.
 #[test]
-fn the_log_is_the_same_from_the_same_seed() {
+fn log_is_deterministic_for_a_given_seed() {
     let run = || {
         let disk = disk(3);
         disk.set_latency(sim::Latency {
@@ -407,7 +408,7 @@ fn the_log_is_the_same_from_the_same_seed() {
 }
 
 #[test]
-fn what_does_not_follow_or_is_too_long_is_refused() {
+fn out_of_order_or_oversized_records_are_rejected() {
     let disk = disk(1);
     sim::run(1, async {
         let log = open(&disk).await.log;
@@ -449,7 +450,7 @@ fn what_does_not_follow_or_is_too_long_is_refused() {
 
 /// Restart time depends on how many bytes recovery reads.
 #[test]
-fn recovery_reads_a_meta_stream_once_and_of_a_blob_stream_the_headers() {
+fn recovery_reads_meta_stream_once_and_only_blob_headers() {
     let disk = disk(1);
     let options = || LogOptions {
         segment_bytes: Some(16 << 20),
@@ -484,8 +485,8 @@ fn recovery_reads_a_meta_stream_once_and_of_a_blob_stream_the_headers() {
     });
 }
 
-/// Recovery reports the entries whose payloads a truncation removed: a table of places written before may still name
-/// them.
+/// Recovery reports the payloads that a truncation removed, because an earlier checkpoint of the
+/// location index may still reference them.
 #[test]
 fn recovery_reports_which_payloads_were_truncated() {
     let disk = disk(1);
@@ -509,7 +510,7 @@ fn recovery_reports_which_payloads_were_truncated() {
 
 /// A caller that wants to delete an old copy needs the new one to be durable, whatever the policy.
 #[test]
-fn a_sync_makes_everything_durable_under_every_policy() {
+fn sync_makes_everything_durable_under_every_policy() {
     let disk = disk(1);
     sim::run(1, async {
         let options = LogOptions {

@@ -1,10 +1,11 @@
-//! Notices files of the data directory that are deleted or truncated, reports them, and has them repaired.
+//! Detects deleted or truncated files in the data directory, reports them, and triggers their
+//! repair.
 //!
 //! ```text
 //!   file                      repair
-//!   log segment               from its open descriptor; otherwise item by item from other members (`segment_repair`)
+//!   log segment               from its open descriptor; otherwise item by item from other replicas (`segment_repair`)
 //!   log manifest              from memory
-//!   run, manifest, CURRENT    from its open descriptor or its mirror copy (`twin_repair`)
+//!   SSTable, manifest, CURRENT from its open descriptor or its mirror copy (`twin_repair`)
 //!   identity and the like     at the next start, from the mirror copy; keys only from a backup
 //! ```
 //! Always true: a check lists directories and reads each segment header once. The time between checks grows with the number of
@@ -27,13 +28,13 @@ use crate::node::Node;
 use crate::store::log_failed;
 use crate::types::KvError;
 
-/// Between two checks of a small store.
+/// The check interval for a small store.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// The shortest time between two checks, for each segment. Listing one takes a few microseconds.
+/// The minimum time between checks, per segment. Listing a segment takes a few microseconds.
 const REST_PER_SEGMENT: Duration = Duration::from_micros(500);
 /// Headers that a periodic check reads. With 75,000 segments, all are read within an hour of the start.
 const HEADERS_PER_CHECK: usize = 1000;
-/// How long `status` waits for a check. It must answer on a stalled disk, too.
+/// How long `status` waits for a check. It must respond even on a stalled disk.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Files in the data directory itself that are never removed once they exist, and what to do if one is.
@@ -72,7 +73,7 @@ impl FileChecks {
             .is_none_or(|until| clock::now() >= until)
     }
 
-    /// Has the job bring the list of damage up to date, and waits for that unless it takes long.
+    /// Asks the job to refresh the list of damage, and waits for it up to a timeout.
     pub(crate) async fn refresh(&self) {
         if !self.is_due() {
             return;
@@ -111,7 +112,7 @@ impl Node {
         self.check_other_files().await?;
         let checked = self.log.check_files(max_headers).await;
         let (checked, damage) = (checked.map_err(log_failed)?, &self.store.damage);
-        // Small stores do not rest at all, so that `status` always shows the present.
+        // Small stores have no minimum interval, so that `status` is always current.
         let rest = REST_PER_SEGMENT * (checked.segments.saturating_sub(1000) as u32);
         *self.file_checks.rest_until.lock() = Some(clock::now() + rest);
         for spot in checked.damage {
@@ -156,7 +157,7 @@ impl Node {
         Ok(())
     }
 
-    /// Permanent files that have disappeared since the start, a line each.
+    /// Permanent files that have disappeared since startup, one message each.
     pub(crate) fn missing_files(&self) -> Vec<String> {
         self.file_checks.missing.lock().clone()
     }

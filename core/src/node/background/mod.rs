@@ -1,8 +1,9 @@
-//! What runs beside the requests: merges, checkpoints, sweeps, compaction, the scrubber, repair from second copies.
+//! Background work: merges, checkpoints, sweeps, compaction, scrubbing, and repair from mirror
+//! copies.
 //!
 //! Always true:
-//! * an idle node writes nothing: every round looks first, and acts only on what it found;
-//! * while the disk is short of space, the jobs that may free some run every two seconds.
+//! * an idle node writes nothing: every round checks first and acts only on its findings;
+//! * while the disk is low on space, the jobs that can free space run every two seconds.
 //!
 //! Elsewhere: intervals, backoff and the reporting of errors (`jobs`).
 
@@ -31,7 +32,7 @@ pub(super) use scrubber::{Damaged, Scrubber};
 const FORGET_INTERVAL: Duration = Duration::from_secs(1);
 const TWIN_REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Starts all of it. It ends with the node.
+/// Starts all background work. It stops with the node.
 pub(super) fn start(node: &Arc<Node>) {
     node.start_cluster_tasks();
     for group in node.router.groups.all() {

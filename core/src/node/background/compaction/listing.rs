@@ -1,7 +1,8 @@
 //! The live items of a segment that compaction empties.
 //!
-//! They are found by reading the segment's batch tables and looking each item up, so the cost depends on the segment and not on the
-//! number of objects on the node. The whole table of places is read only if that misses items, after damage or a torn write.
+//! They are found by reading the segment's batch tables and looking up each item, so the cost
+//! depends on the segment rather than on the number of objects on the node. The whole location
+//! index is scanned only if that misses items, after damage or a torn write.
 
 use std::sync::Arc;
 
@@ -12,8 +13,8 @@ use crate::env::task;
 use crate::log::{Cause, Item, Liveness, Place, Stream};
 use crate::store::Store;
 
-/// The table of places, with the items of one segment listed in advance. The list may be outdated. That does no harm: an item that
-/// was dropped or moved meanwhile is skipped.
+/// The location index, with one segment's items listed in advance. A stale list is harmless: items
+/// that have since been dropped or moved are skipped.
 pub(super) struct Listing {
     places: Places,
     items: Vec<(Item, Place)>,

@@ -1,17 +1,21 @@
 //! Compaction of the log: segments with garbage are emptied, and segments without live items are deleted.
 //!
 //! ```text
-//!   pass:  survey all segments ─ delete the dead ─ plan ─ empty victims, for ten seconds at most ─ checkpoint the places ─ delete them
+//!   pass:  survey all segments ─ delete the dead ─ plan ─ empty victims, for ten seconds at most ─ checkpoint the locations ─ delete them
 //! ```
 //! Always true:
-//! * a segment is deleted only after a durable checkpoint of the table of places that names nothing in it. Otherwise a crash would
-//!   bring back places in a file that is gone;
-//! * the victims of a pass share one survey and one checkpoint. Only if space is short is each deleted before the next is emptied, so
-//!   that a full disk can be compacted, too. One whose live items do not fit elsewhere waits until others were deleted;
-//! * nothing is deleted while rows of a group or places are lost to damage: they may name bytes that look like garbage;
-//! * nothing is deleted or moved while a backup reads the places of an earlier moment. A full disk ends the backup.
+//! * a segment is deleted only after a durable checkpoint of the location index references nothing
+//!   in it. Otherwise a crash would restore locations in a deleted file;
+//! * the victims of a pass share one survey and one checkpoint. Only when space is short is each
+//!   deleted before the next is emptied, so that a full disk can still be compacted. A victim whose
+//!   live items do not fit elsewhere waits until others are deleted;
+//! * nothing is deleted while a group's rows or the location index are damaged, because they may
+//!   reference data that looks like garbage;
+//! * nothing is deleted or moved while a backup reads an earlier state of the location index. A
+//!   full disk aborts the backup.
 //!
-//! Elsewhere: which segments are emptied (`plan`), what they hold (`listing`), how items move (`log::compaction`).
+//! Elsewhere: choosing segments (`plan`), listing their contents (`listing`), moving items
+//! (`log::compaction`).
 
 mod listing;
 mod plan;
@@ -35,10 +39,10 @@ use crate::types::KvError;
 
 /// A plan is followed for this long. Deletes may have made better victims by then.
 const PASS_TIME: Duration = Duration::from_secs(10);
-/// Until a segment with unreadable items is tried again, unless it loses items earlier.
+/// Delay before retrying a segment with unreadable items, unless it loses items sooner.
 const STUCK_RETRY_DELAY: Duration = Duration::from_secs(600);
 
-/// What compaction remembers between passes.
+/// Compaction state that is kept between passes.
 pub(in crate::node) struct Compaction {
     /// The first blob segment that only this process has written to.
     first_tracked: u32,
@@ -76,14 +80,14 @@ impl Survey {
 }
 
 impl Node {
-    /// One round in the background: reclaims as much garbage as the free space calls for.
+    /// One background round: reclaims as much garbage as the free space requires.
     pub(crate) async fn compact(&self) -> Result<(), KvError> {
         while self.compaction_pass(Goal::Balanced, |_| true).await? {}
         Ok(())
     }
 
-    /// One round on request. It retries segments with unreadable items, and leaves out those that are sealed while it runs, so that it
-    /// ends on a busy node, too.
+    /// One on-demand round. It retries segments with unreadable items, and skips segments sealed
+    /// while it runs, so that it also terminates on a busy node.
     pub(in crate::node) async fn compact_on_request(&self, goal: Goal) -> Result<(), KvError> {
         self.compaction.stuck.lock().await.clear();
         let [meta, blob] = [Stream::Meta, Stream::Blob].map(|it| self.log.durable_end(it));
@@ -116,7 +120,8 @@ impl Node {
         self.empty_and_delete(&victims, &mut stuck).await
     }
 
-    /// Deletes what needs no moving, and purges the log if that helps to reach the goal. Returns the segments that can be emptied.
+    /// Deletes segments without live items, and purges the log if that helps to reach the goal.
+    /// Returns the segments that can be emptied.
     async fn delete_unneeded(&self, goal: Goal) -> Result<Vec<SegmentUsage>, KvError> {
         let survey = self.survey();
         self.delete_dead(&survey.dead).await?;
@@ -227,7 +232,7 @@ impl Node {
         if self.log.room().above_soft_mark() || !would_gain() {
             return true;
         }
-        tracing::warn!("a backup is ended, because the disk is full and needs compaction");
+        tracing::warn!("aborting a backup because the disk is full and needs compaction");
         holds.end_all();
         false
     }
@@ -241,7 +246,7 @@ impl Node {
         for group in self.router.groups.all() {
             // One stopped group must not keep the segments of the others.
             if let Err(error) = checkpoint::make(&group).await {
-                tracing::debug!(group = %group.id, %error, "no checkpoint for compaction");
+                tracing::debug!(group = %group.id, %error, "failed to checkpoint before compaction");
             }
         }
         // A purge is a record in the log: the writer notes it within a batch or two.
@@ -250,7 +255,7 @@ impl Node {
 
     /// Deletes those of these sealed segments that have no live items. Returns how many.
     async fn delete_dead(&self, dead: &[SegmentId]) -> Result<usize, KvError> {
-        // Asked after they were found dead: a backup that begins later needs nothing of them.
+        // Check after the segments were found dead: a backup that starts later does not need them.
         if dead.is_empty() || self.waits_for_backup() {
             return Ok(0);
         }
@@ -270,7 +275,8 @@ impl Node {
         Ok(deleted)
     }
 
-    /// Whether the durable checkpoint of the table of places covers the whole segment, and the table names nothing in it.
+    /// Whether the durable checkpoint of the location index covers the whole segment, and the index
+    /// references nothing in it.
     fn is_recorded(&self, (stream, number): SegmentId) -> bool {
         let complete = self.store.places.complete();
         let upto = match stream {
@@ -283,7 +289,7 @@ impl Node {
 
 #[cfg(feature = "planted")]
 impl Node {
-    /// The planted bug: without a checkpoint of the table of places.
+    /// The planted bug: deletes without a checkpoint of the location index.
     async fn unlink_too_early(&self, dead: &[SegmentId]) -> Result<usize, KvError> {
         for &(stream, number) in dead {
             self.log.unlink(stream, number).await.map_err(log_failed)?;

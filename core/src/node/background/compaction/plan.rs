@@ -25,7 +25,7 @@ const MIN_GARBAGE_ON_REQUEST: u64 = 1;
 
 pub(super) type SegmentId = (Stream, u32);
 
-/// How much garbage a round leaves.
+/// How much garbage a round may leave.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::node) enum Goal {
     /// As much as the free space allows.
@@ -67,8 +67,9 @@ impl SegmentUsage {
         let dropped = log::packed_len(self.dropped.bytes, self.dropped.items);
         let beyond_the_end = unused.saturating_sub(log::longest_record(self.length));
         let certain = dropped.max(beyond_the_end);
-        // Of an older segment only the live bytes are known. The estimate mistakes the unused end for garbage if the records differ
-        // much in size, which costs one rewrite after a start, and none if the end is below the least share.
+        // For an older segment, only the live bytes are known. If record sizes vary widely, the
+        // estimate mistakes the unused end for garbage. That costs one rewrite after startup, or
+        // none if the end is below the minimum share.
         let estimate = unused - unused % self.average_record();
         if self.is_tracked || !self.is_share(estimate, MIN_GARBAGE) {
             certain
@@ -82,7 +83,7 @@ impl SegmentUsage {
     }
 }
 
-/// The segments to empty, in order. `spare`: see `Room::spare`.
+/// The segments to empty, best first. `spare`: see `Room::spare`.
 pub(super) fn victims(segments: &[SegmentUsage], spare: u64, goal: Goal) -> Vec<SegmentUsage> {
     let live: u64 = segments.iter().map(SegmentUsage::packed).sum();
     let mut left: u64 = segments.iter().map(SegmentUsage::garbage).sum();
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_reclaims_scattered_deletes_and_an_empty_one_does_not() {
+    fn scattered_deletes_are_reclaimed_only_when_the_disk_is_full() {
         for length in [16 * MIB, 256 * MIB] {
             for size in [100, 4 * KIB, 512 * KIB, MIB] {
                 for nth in [7, 20, 50] {
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn with_plenty_of_space_the_emptiest_segments_are_chosen_until_a_quarter_is_left() {
+    fn ample_space_compacts_emptiest_segments_down_to_a_quarter_garbage() {
         let mut segments = after_deletes(10, 256 * MIB, MIB, 5);
         for (at, live) in [(3, 100), (6, 10)] {
             segments[at].live = items(live, MIB);
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_unused_end_of_a_segment_is_not_garbage() {
+    fn unused_end_of_a_segment_is_not_garbage() {
         // Three frames of 1 MiB leave a quarter of 4 MiB unused.
         let uniform = after_deletes(10, 4 * MIB, MIB, u64::MAX);
         // Small items, and then a frame that did not fit.
@@ -236,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_is_not_rewritten_for_a_negligible_gain() {
+    fn segment_is_not_rewritten_for_a_negligible_gain() {
         let chosen = |nth, goal| victims(&after_deletes(10, 256 * MIB, KIB, nth), 0, goal).len();
         assert_eq!(chosen(500, Goal::Balanced), 0);
         assert_eq!(chosen(500, Goal::Everything), 10);

@@ -101,7 +101,7 @@ async fn refills_after_deletes(node: &Node, nth: usize, size: usize) {
 }
 
 #[test]
-fn a_full_disk_accepts_objects_again_after_scattered_deletes() {
+fn full_disk_accepts_objects_again_after_scattered_deletes() {
     for (nth, size) in [(7, CHUNKED), (50, CHUNKED), (7, INLINE)] {
         run(1, async move {
             let disk = sim_tests::disk(1);
@@ -112,9 +112,9 @@ fn a_full_disk_accepts_objects_again_after_scattered_deletes() {
     }
 }
 
-/// Inline objects are stored in the Raft log, which members otherwise keep for each other.
+/// Inline objects are stored in the Raft log, which replicas otherwise retain for each other.
 #[test]
-fn full_cluster_members_accept_small_objects_again_after_scattered_deletes() {
+fn full_cluster_accepts_small_objects_again_after_scattered_deletes() {
     run(1, async {
         let nodes = Nodes::start(1, 3, |disk| disk.set_capacity(CAPACITY), configure).await;
         refills_after_deletes(nodes.node(1), 7, INLINE).await;
@@ -123,7 +123,7 @@ fn full_cluster_members_accept_small_objects_again_after_scattered_deletes() {
 
 /// Only the leader releases deleted objects, and its own disk has space.
 #[test]
-fn a_full_member_does_not_wait_for_the_release_delay() {
+fn full_replica_does_not_wait_for_the_release_delay() {
     run(1, async {
         let is_first = std::cell::Cell::new(true);
         let all_but_one_small = |disk: &SimDisk| {
@@ -195,7 +195,7 @@ async fn half_garbage(disk: &SimDisk) -> (Arc<Node>, Bucket) {
 }
 
 #[test]
-fn victims_share_one_checkpoint_of_the_places() {
+fn victims_share_one_checkpoint_of_the_location_index() {
     run(1, async {
         let (node, bucket) = half_garbage(&sim_tests::disk(1)).await;
         node.checkpoint_now().await.unwrap();
@@ -209,7 +209,7 @@ fn victims_share_one_checkpoint_of_the_places() {
     });
 }
 
-/// Otherwise compaction would read the whole table of places for each victim.
+/// Otherwise compaction would scan the whole location index for each victim.
 #[test]
 fn batch_tables_name_every_live_item() {
     run(1, async {
@@ -233,7 +233,7 @@ fn batch_tables_name_every_live_item() {
 }
 
 #[test]
-fn a_segment_with_a_damaged_batch_header_is_emptied_too() {
+fn segment_with_a_damaged_batch_header_is_still_compacted() {
     run(1, async {
         let disk = sim_tests::disk(1);
         let (node, bucket) = half_garbage(&disk).await;
