@@ -1,16 +1,21 @@
-//! Background merging: a few runs of similar size become one. So reads look into few runs, and each row is rewritten
-//! about log4 of (all bytes / bytes of one checkpoint) times.
+//! Background merging (size-tiered compaction): a few SSTables of similar size become one. Reads
+//! therefore touch few SSTables, and each row is rewritten about log4(total bytes / bytes per
+//! checkpoint) times.
 //!
-//! Only runs that are neighbours in age are merged, so that the newest row of a key still wins. Tombstones are left
-//! out when the oldest run takes part: no older row is left that they would have to hide.
+//! Only SSTables that are adjacent in age are merged, so the newest row of a key still wins.
+//! Tombstones are dropped when the oldest SSTable is included, because no older row remains for
+//! them to hide.
 //!
 //! Always true:
-//! * a merge changes no row, no mark and no digest;
-//! * a run that cannot be read is never merged, because a new run without its rows would look intact;
-//! * merges of one store may overlap in time, each of runs that are newer than those of the merges in progress;
-//! * a merge is abandoned for an install or a repair, and is not begun unless it fits into half of the free space.
+//! * a merge changes no row, mark or digest;
+//! * an unreadable SSTable is never merged, because a new SSTable without its rows would look
+//!   intact;
+//! * merges of one store may run concurrently, each on SSTables newer than those of the merges
+//!   already in progress;
+//! * a merge is abandoned for an install or a repair, and starts only if it fits into half of the
+//!   free space.
 //!
-//! Elsewhere: when merges run (`merger`), who may replace which runs (`rewriting`).
+//! Elsewhere: when merges run (`merger`), which task may replace which SSTables (`rewriting`).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,11 +28,11 @@ use super::run_cursor::RunCursor;
 use super::run_store::{RunStore, io_error};
 use super::run_writer::RowSource;
 
-/// So many neighbours of similar size are merged.
+/// The number of adjacent SSTables of similar size that triggers a merge.
 const RUNS_PER_MERGE: usize = 4;
-/// At most this many runs in a store, whatever their sizes.
+/// The maximum number of SSTables in a store, regardless of their sizes.
 const MAX_RUNS: usize = 8;
-/// Smaller runs count as this long: each costs a lookup, and nearly nothing to rewrite.
+/// Smaller SSTables count as this size: each costs a lookup but is nearly free to rewrite.
 const MIN_SIZE: u64 = 256 << 10;
 
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +53,7 @@ impl Size {
     }
 }
 
-/// Which runs to merge next. `runs`: newest first; `None`: none.
+/// Chooses the SSTables to merge next, if any. `runs` is ordered newest first.
 pub fn choose(runs: &[Size]) -> Option<Range<usize>> {
     let tombstones: u64 = runs.iter().map(|run| run.tombstones).sum();
     let rows: u64 = runs.iter().map(|run| run.rows).sum();
@@ -70,7 +75,7 @@ fn choose_by_size(runs: &[Size]) -> Option<Range<usize>> {
             return Some(from..to);
         }
     }
-    // Runs whose sizes never match would pile up: merge the cheapest pair.
+    // SSTables whose sizes never match would pile up, so merge the cheapest pair.
     let cost = |from: &usize| runs[*from].len + runs[*from + 1].len;
     let pairs = 0..runs.len().saturating_sub(1);
     if runs.len() > MAX_RUNS {
@@ -80,10 +85,11 @@ fn choose_by_size(runs: &[Size]) -> Option<Range<usize>> {
     }
 }
 
-/// As `choose`, while only the first `idle` runs may be merged, into at most `space` bytes.
+/// Like `choose`, but merges only among the first `idle` SSTables, into at most `space` bytes.
 fn choose_within(runs: &[Size], idle: usize, space: u64) -> Option<Range<usize>> {
     (0..=idle).rev().find_map(|count| {
-        // Without the oldest run no tombstone is dropped, so their number is no reason to merge.
+        // Tombstones are dropped only if the oldest SSTable is included, so their number is no
+        // reason to merge here.
         let range = if count == runs.len() {
             choose(runs)
         } else {
@@ -94,7 +100,7 @@ fn choose_within(runs: &[Size], idle: usize, space: u64) -> Option<Range<usize>>
     })
 }
 
-/// An estimate. A tombstone that is dropped takes a row with it.
+/// Estimates the output size, assuming that each dropped tombstone removes one row.
 fn output_len(inputs: &[Size], drops_tombstones: bool) -> u64 {
     let sum = |of: fn(&Size) -> u64| inputs.iter().map(of).sum::<u64>();
     let (len, rows) = (sum(|run| run.len), sum(|run| run.rows));
@@ -105,7 +111,7 @@ fn output_len(inputs: &[Size], drops_tombstones: bool) -> u64 {
     (u128::from(len) * u128::from(kept) / u128::from(rows.max(1))) as u64
 }
 
-/// All rows of these runs in one order.
+/// All rows of these SSTables, merged by key.
 pub fn merged(inputs: &[Arc<Run>], tombstones: bool) -> Result<Merged, EngineError> {
     let mut sources = Vec::with_capacity(inputs.len());
     for run in inputs {
@@ -117,12 +123,12 @@ pub fn merged(inputs: &[Arc<Run>], tombstones: bool) -> Result<Merged, EngineErr
 }
 
 impl RunStore {
-    /// Merges once if a merge is due. Returns whether it was.
+    /// Runs one merge if one is due, and returns whether one was.
     pub async fn merge_once(&self, bytes_per_second: u64) -> Result<bool, EngineError> {
         self.merge_next(RateLimit::new(bytes_per_second)).await
     }
 
-    /// As `merge_once`. An abandoned merge counts, because it is still due.
+    /// Like `merge_once`. An abandoned merge returns true, because it is still due.
     pub(super) async fn merge_next(&self, limit: RateLimit) -> Result<bool, EngineError> {
         let mut claim = self.rewriting.for_merge().await;
         let space = self.disk.space(&self.dir);
@@ -135,7 +141,7 @@ impl RunStore {
             return Ok(false);
         };
         let inputs = set.runs()[range.clone()].to_vec();
-        // It would keep the files that other merges replace meanwhile.
+        // Holding the set would keep files open that other merges replace in the meantime.
         drop(set);
         let mut rows = claim.interruptible(merged(&inputs, range.end < sizes.len())?);
         match self.replace_runs(&inputs, &mut rows, limit).await {
@@ -144,7 +150,7 @@ impl RunStore {
         }
     }
 
-    /// Merges everything into one run without tombstones.
+    /// Merges everything into one SSTable without tombstones.
     pub async fn merge_all(&self, bytes_per_second: u64) -> Result<(), EngineError> {
         let _guard = self.rewriting.lock().await;
         let set = self.set();
@@ -164,10 +170,11 @@ impl RunStore {
         let output = self.write_run(rows, Some(&mut limit)).await?;
         let gone: Vec<_> = inputs.iter().map(|run| run.meta().id).collect();
         let replace = |manifest: &mut super::manifest::Manifest| {
-            // Checkpoints and merges may have changed the runs in front; the inputs are still neighbours.
+            // Checkpoints and merges may have changed the newer SSTables, but the inputs are still
+            // adjacent.
             let at = manifest.runs.iter().position(|run| run.id == gone[0]);
             let at = at.expect(
-                "only a merge or an install takes runs away, and this one has claimed them",
+                "only a merge or an install removes SSTables, and this merge has claimed its inputs",
             );
             manifest.runs.splice(at..at + gone.len(), output);
         };
@@ -191,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_of_like_size_are_merged_and_big_ones_left_alone() {
+    fn similar_sizes_are_merged_and_large_sstables_are_left_alone() {
         assert_eq!(choose(&[]), None);
         assert_eq!(choose(&sizes(&[7, 7, 7])), None);
         assert_eq!(choose(&sizes(&[7, 7, 7, 7, 300])), Some(0..4));
@@ -211,16 +218,17 @@ mod tests {
     }
 
     #[test]
-    fn tombstones_above_a_merge_in_progress_are_not_rewritten_again_and_again() {
+    fn tombstones_above_a_running_merge_are_not_rewritten_repeatedly() {
         let mut runs = sizes(&[1, 20, 400, 400, 400, 400]);
         runs[1].tombstones = 1_000_000;
         assert_eq!(choose_within(&runs, 6, u64::MAX), Some(0..6));
         assert_eq!(choose_within(&runs, 2, u64::MAX), None);
     }
 
-    /// Ten thousand checkpoints of one size: the number of runs stays small and each byte is rewritten a few times.
+    /// With ten thousand checkpoints of equal size, the number of SSTables stays small and each
+    /// byte is rewritten only a few times.
     #[test]
-    fn reads_stay_cheap_and_so_does_merging() {
+    fn read_and_write_amplification_stay_bounded() {
         let (mut runs, mut rewritten, mut most) = (Vec::new(), 0, 0);
         for _ in 0..10_000 {
             runs.insert(

@@ -1,11 +1,14 @@
-//! A merge of sorted sources: for each key the row of the newest source that has it.
+//! A merge iterator over sorted sources: for each key, it returns the row of the newest source that
+//! has it.
 //!
-//! The sources are sorted by their current keys, and one that advances is moved to its new place. Most rows come from
-//! one big run, whose next key is nearly always still the smallest: then a step costs one comparison.
+//! The sources are kept sorted by their current keys, and a source is repositioned when it
+//! advances. Most rows come from one large SSTable whose next key is nearly always still the
+//! smallest, so a step usually costs one comparison.
 //!
 //! Always true:
-//! * each key comes once, ascending, with the row of the newest source that has it (a tombstone counts as a row);
-//! * after an error the merge has ended.
+//! * each key appears once, in ascending order, with the row of the newest source that has it (a
+//!   tombstone counts as a row);
+//! * an error ends the iteration.
 
 use std::cmp::Ordering;
 
@@ -44,7 +47,8 @@ impl Source {
         }
     }
 
-    /// A run's row shares the memory of its block. A tree's row is copied, so that it does not keep the writer's nodes.
+    /// An SSTable's row shares the memory of its block. A tree's row is copied, so that it does not
+    /// keep the writer's nodes alive.
     fn owned_row(&self) -> Option<Bytes> {
         match self {
             Source::Tree(cursor) => cursor
@@ -63,7 +67,7 @@ impl Source {
         Ok(())
     }
 
-    /// To the first key not below `key`, from a row that is below it.
+    /// Advances to the first key not less than `key`. The current key must be less than `key`.
     fn skip_to(&mut self, key: &[u8]) -> Result<(), EngineError> {
         match self {
             Source::Tree(cursor) => cursor.skip_to(key),
@@ -76,7 +80,7 @@ impl Source {
 pub struct Merged {
     /// Newest first.
     sources: Vec<Source>,
-    /// Sources that stand on a row, by key and then age.
+    /// The sources that are positioned on a row, sorted by key and then by age.
     order: Vec<usize>,
     /// The first key after the range; empty: to the end.
     to: Vec<u8>,
@@ -85,7 +89,7 @@ pub struct Merged {
 }
 
 enum State {
-    /// Sources stand on a row that was not returned yet.
+    /// The sources are positioned on a row that has not been returned yet.
     Fresh,
     OnRow,
     Ended,
@@ -114,7 +118,7 @@ impl Merged {
             .then(a.cmp(&b))
     }
 
-    /// Moves every source off the smallest key.
+    /// Advances every source past the smallest key.
     fn step(&mut self) -> Result<(), EngineError> {
         let key = self.sources[self.order[0]].key();
         let same = 1 + self.order[1..]
@@ -139,7 +143,7 @@ impl Merged {
         Ok(())
     }
 
-    /// Continues at the first key not below `key`. It never goes back.
+    /// Continues at the first key not less than `key`. Never moves backward.
     pub fn skip_to(&mut self, key: &[u8]) -> Result<(), EngineError> {
         if let State::Ended = self.state {
             return Ok(());

@@ -1,7 +1,7 @@
 //! Runs the merges of all stores of a node on one thread.
 //!
-//! Merges take turns after each write and share one rate limit. So a merge that takes hours delays a short one by a small factor
-//! only, in another store or in the same one.
+//! Merges yield to each other after every write and share one rate limit. A merge that takes hours
+//! therefore slows a short one, in the same store or another, by only a small factor.
 //!
 //! Elsewhere: what is merged, and how (`merge`).
 
@@ -22,13 +22,13 @@ use crate::env::clock::{self, Instant};
 use crate::env::task;
 use crate::jobs::{Job, JobError, Jobs};
 
-/// Time spent working counts towards the limit, up to this much.
+/// Up to this much time spent working is credited against the rate limit.
 const MAX_CREDIT: Duration = Duration::from_millis(100);
 
 /// Limits writers to a number of bytes per second.
 pub struct RateLimit {
     bytes_per_second: u64,
-    /// When the bytes of all writers so far are within the limit.
+    /// The time at which the bytes written so far by all writers are within the limit.
     due: Arc<Mutex<Instant>>,
     /// Bytes of this writer that are counted in `due`.
     counted: u64,
@@ -44,7 +44,7 @@ impl RateLimit {
         }
     }
 
-    /// For another writer under the same limit.
+    /// A handle for another writer under the same limit.
     fn share(&self) -> RateLimit {
         RateLimit {
             bytes_per_second: self.bytes_per_second,
@@ -53,7 +53,8 @@ impl RateLimit {
         }
     }
 
-    /// Waits until this writer may have written `bytes` in all, and lets the others take their turn.
+    /// Waits until the limit allows this writer a total of `bytes`, and yields to the other
+    /// writers.
     pub async fn wait_for(&mut self, bytes: u64) {
         let new = bytes.saturating_sub(std::mem::replace(&mut self.counted, bytes));
         let micros = new.saturating_mul(1_000_000);
@@ -80,7 +81,7 @@ pub struct Merger {
 }
 
 impl Merger {
-    /// `bytes_per_second`: of all merges together; 0 for no limit.
+    /// `bytes_per_second` limits all merges combined; 0 means no limit.
     pub fn new(bytes_per_second: u64) -> Arc<Merger> {
         Arc::new(Merger {
             bytes_per_second,
@@ -90,7 +91,7 @@ impl Merger {
         })
     }
 
-    /// Queues a store that has a new run.
+    /// Queues a store that has a new SSTable.
     pub fn ask(&self, store: &Arc<RunStore>) {
         let mut queue = self.queue.lock();
         if !queue
@@ -114,7 +115,7 @@ impl Merger {
         self.run_as_job(Jobs::default()).await;
     }
 
-    /// As `run`. Reports each store whose last merge failed to `jobs`.
+    /// Like `run`, and reports each store whose last merge failed to `jobs`.
     pub(crate) async fn run_as_job(self: Arc<Self>, jobs: Jobs) {
         let failures = Failures {
             jobs,
@@ -135,7 +136,8 @@ impl Merger {
         running.count().await;
     }
 
-    /// After an error the next checkpoint queues the store again. Until then reads look into more runs.
+    /// After an error, the next checkpoint queues the store again. Until then, reads touch more
+    /// SSTables.
     async fn merge(&self, store: Arc<RunStore>, limit: RateLimit, failures: &Failures) {
         let merged = store.merge_next(limit).await;
         failures.report(&store, merged.as_ref().err());
@@ -145,7 +147,8 @@ impl Merger {
     }
 }
 
-/// One job for each store whose last merge failed, so that a success in another store does not end the report.
+/// One job for each store whose last merge failed, so that a success in another store does not
+/// clear the failure.
 struct Failures {
     jobs: Jobs,
     by_store: Mutex<Vec<(Weak<RunStore>, Job)>>,
@@ -212,7 +215,7 @@ mod tests {
         engine.checkpoint(None).await.unwrap();
     }
 
-    /// A store with four runs of 2 MiB, which are due to be merged.
+    /// A store with four SSTables of 2 MiB that are due to be merged.
     async fn large_store(disk: &SimDisk, merger: &Arc<Merger>) -> Native {
         let engine = open(disk, "large", merger).await;
         for run in 0..4 {
@@ -223,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_merge_does_not_block_short_ones() {
+    fn long_merge_does_not_block_short_ones() {
         sim::run(1, async {
             let (disk, merger) = (SimDisk::new(1), Merger::new(RATE));
             let large = large_store(&disk, &merger).await;
@@ -234,7 +237,7 @@ mod tests {
                 add_run(&large, key..key + 1, None).await;
                 add_run(&small, key..key + 1, Some("row".into())).await;
             }
-            assert!(large.written().merges < 1 << 20, "the long one has ended");
+            assert!(large.written().merges < 1 << 20, "the long merge has already finished");
             assert!(small.durable().runs <= 4, "{}", small.durable().runs);
             assert!(large.durable().runs <= 4 + 4, "{}", large.durable().runs);
 
@@ -249,14 +252,14 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_does_not_wait_for_a_long_merge() {
+    fn repair_does_not_wait_for_a_long_merge() {
         sim::run(1, async {
             let (disk, merger) = (SimDisk::new(1), Merger::new(RATE));
             let large = large_store(&disk, &merger).await;
             task::spawn_thread("merge", merger.clone().run());
             clock::sleep(Duration::from_secs(1)).await;
             let repaired = clock::timeout(Duration::from_secs(2), large.repair()).await;
-            repaired.expect("it waits for the merge").unwrap();
+            repaired.expect("the repair waited for the merge").unwrap();
             clock::sleep(Duration::from_secs(60)).await;
             assert_eq!(large.durable().runs, 1, "the merge began again");
         });
@@ -286,9 +289,9 @@ mod tests {
         });
     }
 
-    /// It would fill the disk after every checkpoint, and fail.
+    /// Otherwise it would fill the disk and fail after every checkpoint.
     #[test]
-    fn a_merge_that_does_not_fit_is_not_begun() {
+    fn merge_that_does_not_fit_on_disk_is_not_started() {
         sim::run(1, async {
             let (disk, merger) = (SimDisk::new(1), Merger::new(0));
             let large = large_store(&disk, &merger).await;

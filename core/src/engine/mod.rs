@@ -1,23 +1,27 @@
-//! Where a group's rows live: an ordered map of bytes with atomic batches and consistent views.
+//! Storage engines for a group's rows: an ordered map of bytes with atomic batches and consistent
+//! views.
 //!
-//! The log is the truth: an engine can be rebuilt from checkpoint and log at any time. There are three engines, with
-//! the same checkpoints:
-//! * `native`, the default: immutable sorted runs under an in-memory overlay;
+//! The log is the source of truth: an engine can be rebuilt from a checkpoint and the log at any
+//! time. There are three engines, which share one checkpoint format:
+//! * `native`, the default: immutable SSTables (`run` in the code) under a memtable (`overlay`);
 //! * `memory`: all rows in memory;
-//! * `database_engine`: reads go to sled or RocksDB instead of the runs.
+//! * `database_engine`: reads go to sled or RocksDB instead of the SSTables.
 //!
-//! `places` uses the same runs for a table that is not replicated: where bytes lie on this node.
+//! `places` uses the same SSTables for the location index, an unreplicated table of where data is
+//! stored on this node.
 //!
 //! ```text
-//!   write ──> overlay (newest) ──freeze──> frozen overlays ──checkpoint──> runs, newest first, under one manifest
-//!   read  ──> overlay, frozen overlays, runs; the first that knows the key answers (a tombstone answers "absent")
+//!   write ──> memtable ──freeze──> frozen memtables ──checkpoint──> SSTables, newest first, under one manifest
+//!   read  ──> memtable, frozen memtables, SSTables; the first that has the key wins (a tombstone means "absent")
 //! ```
 //! Always true:
-//! * a batch is seen whole or not at all; a view never changes;
-//! * rows that cannot be read are an error that names the file, never "absent";
-//! * the newest durable checkpoint is exactly the rows at one applied mark, wherever a crash came.
+//! * a batch is visible entirely or not at all, and a view never changes;
+//! * unreadable rows cause an error that names the file and are never reported as absent;
+//! * after a crash at any point, the newest durable checkpoint holds exactly the rows at one
+//!   applied mark.
 //!
-//! Reads are plain calls that may block on the device ([why](../../../docs/decisions/engine-reads-block.md)).
+//! Reads are synchronous calls that may block on the device
+//! ([why](../../../docs/decisions/engine-reads-block.md)).
 //! Elsewhere: what rows mean (`state`), when a checkpoint is due (`group`).
 
 pub mod block;
@@ -81,14 +85,14 @@ use run_store::BytesWritten;
 
 use crate::types::KvError;
 
-/// Why the engine could not answer. It never guesses "absent".
+/// An engine failure. A key that cannot be read is never reported as absent.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum EngineError {
     /// A block or file fails its checksum or is missing: the keys that it covers cannot be read.
     #[error("{file} is damaged: {what}")]
     Damaged { file: String, what: String },
     /// A later version of minikv wrote the file. Nothing was changed.
-    #[error("{file} was written in format {found}, this version reads up to {known}")]
+    #[error("{file} was written in format {found}, but this version only reads formats up to {known}")]
     Newer {
         file: String,
         found: u32,
@@ -96,24 +100,24 @@ pub enum EngineError {
     },
     #[error("engine could not {step}: {cause}")]
     Io {
-        /// With the file's name.
+        /// The step that failed, including the file name.
         step: String,
         #[source]
         cause: Arc<io::Error>,
     },
     /// Nothing was done: an earlier step failed, or the node is stopping.
-    #[error("given up: {0}")]
+    #[error("operation aborted: {0}")]
     GivenUp(String),
 }
 
 impl EngineError {
-    /// Whether bytes on the disk are damaged or missing; any other error may pass.
+    /// Whether data on disk is damaged or missing. Any other error may be transient.
     pub fn is_damage(&self) -> bool {
         matches!(self, EngineError::Damaged { .. })
     }
 }
 
-/// The error that a reader gets when the engine could not answer.
+/// Converts an engine error into the error that a reader receives.
 pub(crate) fn unreadable(error: EngineError) -> KvError {
     match error.is_damage() {
         true => KvError::Damaged(error.to_string()),
@@ -124,14 +128,15 @@ pub(crate) fn unreadable(error: EngineError) -> KvError {
 /// A sorted sequence of live rows.
 pub type RowIter<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), EngineError>> + Send + 'a>;
 
-/// The rows at one moment.
+/// A point-in-time view of the rows.
 pub trait View: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
-    /// Rows with `from <= key < to`, ascending; an empty `to` means "to the end". The iterator reads lazily and sees
-    /// one moment, even while the engine is written to. It ends after an error.
+    /// Rows with `from <= key < to`, ascending; an empty `to` means no upper bound. The iterator
+    /// reads lazily and sees one point in time, even during concurrent writes. It ends after an
+    /// error.
     fn scan<'a>(&'a self, from: &[u8], to: &[u8]) -> RowIter<'a>;
-    /// The same rows as a merge of sorted sources, which can skip ([`skip_scan::SkipScan`]). `None`: this view has
-    /// none.
+    /// The same rows as a merge iterator, which can skip ahead ([`skip_scan::SkipScan`]). Returns
+    /// `None` if this view does not support that.
     fn merged(&self, _from: &[u8], _to: &[u8]) -> Option<Result<merged::Merged, EngineError>> {
         None
     }
@@ -140,9 +145,10 @@ pub trait View: Send + Sync {
 /// Changes that become visible together, and the applied mark that goes with them.
 #[derive(Clone, Default, Debug)]
 pub struct Batch {
-    /// Key and new row; `None` deletes. Applied in order; a later change of the same key wins.
+    /// Key and new row; `None` deletes. Applied sequentially, so a later change of the same key
+    /// wins.
     pub changes: Vec<(Bytes, Option<Bytes>)>,
-    /// The applied mark (opaque to the engine) after this batch; `None` leaves it.
+    /// The applied mark (opaque to the engine) after this batch; `None` leaves it unchanged.
     pub applied: Option<Bytes>,
     /// The change of the digest (`digest::delta`), if the caller knows the old rows anyway. `None`: the engine reads
     /// them.
@@ -152,27 +158,30 @@ pub struct Batch {
 /// A checkpoint: the whole state at one applied mark.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CheckpointInfo {
-    /// Number of its manifest; rises with every switch.
+    /// The number of its manifest, which increases with every switch.
     pub generation: u64,
     pub applied: Option<Bytes>,
     pub runs: usize,
-    /// Bytes of the runs, without twins.
+    /// Total size of the SSTables, excluding mirror copies.
     pub bytes: u64,
     /// See the module `digest`.
     pub digest: u128,
 }
 
-/// Work that must succeed after a checkpoint's moment is taken and before the checkpoint may become durable.
+/// Work that must succeed after a checkpoint's state is captured and before the checkpoint may
+/// become durable.
 ///
-/// A group passes the checkpoint of the places here. Suppose that the state at applied index A became durable first,
-/// without the removal of places that entries up to A dropped. Recovery's scan of the log would record such a place
-/// again, the entry that drops it would never be replayed, and the place would keep its segment for ever. So places
-/// are dropped before the moment of the state's next checkpoint.
+/// A group passes the checkpoint of the location index here. Suppose the state at applied index A
+/// became durable before the removal of the locations that entries up to A dropped. Recovery's log
+/// scan would record such a location again, the entry that drops it would never be replayed, and
+/// the location would pin its segment forever. So locations are dropped before the state's next
+/// checkpoint is captured.
 pub type BeforeDurable = Box<dyn FnOnce() -> BoxFuture<'static, Result<(), EngineError>> + Send>;
 
-/// One group's rows. Reads through the engine itself see the newest batch; `view` keeps one moment.
+/// One group's rows. Reads through the engine see the newest batch; `view` returns a point-in-time
+/// view.
 pub trait Engine: View + 'static {
-    /// The rows as they are now. Cheap, and does not hold up writers.
+    /// A view of the current rows. Cheap, and does not block writers.
     fn view(&self) -> Box<dyn View>;
     /// Applies a batch atomically. It becomes durable with the next checkpoint; until then the log has it. One caller
     /// at a time.
@@ -182,23 +191,26 @@ pub trait Engine: View + 'static {
     fn digest(&self) -> u128;
     /// Bytes in memory that a checkpoint would free.
     fn overlay_bytes(&self) -> usize;
-    /// Makes the state durable as it is at this call (not at the first poll). Writes go on meanwhile.
-    /// `before` runs once, after the moment is taken and before anything becomes durable.
+    /// Makes the state durable as of this call (not the first poll). Writes continue in the
+    /// meantime. `before` runs once, after the state is captured and before anything becomes
+    /// durable.
     fn checkpoint(
         &self,
         before: Option<BeforeDurable>,
     ) -> BoxFuture<'static, Result<CheckpointInfo, EngineError>>;
     /// The newest durable checkpoint.
     fn durable(&self) -> CheckpointInfo;
-    /// A handle on the newest durable checkpoint, to read or send it while the engine goes on.
+    /// A handle for reading or sending the newest durable checkpoint while the engine keeps
+    /// running.
     fn export(&self) -> Export;
-    /// Replaces all rows by another member's checkpoint; durable when it returns. The caller makes sure that nothing
-    /// is written meanwhile, and that the payloads and chunks that the checkpoint names are here before.
+    /// Replaces all rows with another replica's checkpoint, which is durable on return. The caller
+    /// must prevent concurrent writes and must already have the payloads and chunks that the
+    /// checkpoint references.
     fn install(
         &self,
         prepared: ReceivedCheckpoint,
     ) -> BoxFuture<'static, Result<CheckpointInfo, EngineError>>;
-    /// Bytes written beside the log since the engine was opened.
+    /// Bytes written outside the log since the engine was opened.
     fn written(&self) -> BytesWritten {
         BytesWritten::default()
     }
@@ -206,15 +218,15 @@ pub trait Engine: View + 'static {
     fn damage(&self) -> Vec<DamagedFile>;
     /// Files that were repaired since the engine was opened.
     fn repaired(&self) -> Vec<RepairedFile>;
-    /// Repairs damaged files from their twins. Returns those that it repaired.
+    /// Repairs damaged files from their mirror copies and returns the repaired files.
     fn repair(&self) -> BoxFuture<'static, Result<Vec<RepairedFile>, EngineError>>;
-    /// Checks the next block of the runs in every copy. Returns the bytes read; `None` at the end.
+    /// Verifies the next SSTable block in every copy. Returns the bytes read, or `None` at the end.
     fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64>;
-    /// Notes files of the checkpoint that were deleted or truncated. Reads none of them.
+    /// Records checkpoint files that were deleted or truncated, without reading them.
     fn check_files(&self) {}
 }
 
-/// Runs work that blocks on a real disk on a thread of its own.
+/// Runs work that blocks on a real disk on its own thread.
 fn on_env_thread<T: Send + 'static>(
     name: &'static str,
     work: impl Future<Output = Result<T, EngineError>> + Send + 'static,

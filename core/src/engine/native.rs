@@ -1,13 +1,14 @@
-//! The default engine: immutable runs under an in-memory overlay. It has no log of its own, because the node's log
-//! keeps every entry until a checkpoint has made its rows durable.
+//! The default engine: immutable SSTables under a memtable. It has no write-ahead log of its own,
+//! because the node's log keeps every entry until a checkpoint has made its rows durable.
 //!
 //! Always true:
-//! * readers take the overlay before the runs, and a checkpoint publishes its run before it frees the layer. So a row
-//!   is always in one of the two;
-//! * a checkpoint holds the rows at the moment of its call, with that moment's mark and digest;
-//! * checkpoints become durable in the order of their moments; one that a later one covers is not written.
+//! * readers check the memtable before the SSTables, and a checkpoint publishes its SSTable before
+//!   it frees the layer, so a row is always in one of the two;
+//! * a checkpoint holds the rows, mark and digest as of its call;
+//! * checkpoints become durable in the order in which they were captured; one that a later one
+//!   covers is not written.
 //!
-//! Elsewhere: files (`run_store`), when a checkpoint is due (`group`), who merges (`merge::Merger`).
+//! Elsewhere: files (`run_store`), when a checkpoint is due (`group`), merging (`merge::Merger`).
 
 use std::sync::Arc;
 
@@ -43,7 +44,7 @@ struct Inner {
     merger: Arc<Merger>,
     /// One batch or freeze at a time, so that a batch can read old rows before it locks out readers.
     writing: Mutex<()>,
-    /// One checkpoint or install at a time; holds the newest moment that is durable.
+    /// Serializes checkpoints and installs. Holds the number of the newest durable freeze.
     covered: tokio::sync::Mutex<u64>,
 }
 
@@ -106,7 +107,7 @@ impl Inner {
 
     fn write(&self, batch: Batch) -> Result<(), EngineError> {
         let _guard = self.writing.lock();
-        // Debug builds check the digest that a caller gave.
+        // Debug builds verify the digest delta that the caller supplied.
         let compute = batch.digest_delta.is_none() || cfg!(debug_assertions);
         let old = if compute {
             self.old_hashes(&batch)?
@@ -135,7 +136,7 @@ impl Inner {
         if let Some(given) = batch.digest_delta {
             assert!(
                 !compute || given == moved,
-                "a batch came with the wrong digest"
+                "a batch has the wrong digest delta"
             );
             moved = given;
         }
@@ -169,7 +170,7 @@ impl Inner {
             .iter()
             .map(|layer| Source::Tree(layer.tree.seek(&[])))
             .collect();
-        // No row lies below the first run, so it needs no tombstones.
+        // There are no rows below the first SSTable, so it needs no tombstones.
         let below = !self.store.set().runs().is_empty();
         let run = self
             .store
@@ -205,7 +206,8 @@ impl Inner {
         let publish = |slot: &RwLock<Arc<RunSet>>, set: Arc<RunSet>| {
             let _guard = self.writing.lock();
             let mut overlay = self.overlay.write();
-            // Checkpoints of moments before this one must not put their old mark over the new rows.
+            // Checkpoints captured before the install must not overwrite the new rows' mark with
+            // their old one.
             *covered = overlay.moments;
             crate::planted!("install-keeps-old-overlay" => return keep_old_overlay(&mut overlay, slot, set));
             let new = Overlay {
@@ -262,7 +264,8 @@ impl View for Native {
 }
 
 impl Native {
-    /// Overlay and runs of one moment: an install changes both under the overlay's lock.
+    /// A consistent pair of memtable and SSTables: an install changes both under the memtable's
+    /// lock.
     fn moment(&self) -> (Overlay, Arc<RunSet>) {
         let overlay = self.0.overlay.read();
         (overlay.clone(), self.0.store.set())
@@ -381,7 +384,7 @@ mod tests {
 
     /// As on a node: checkpoints when the budget is used up, background merges, reads in between.
     #[test]
-    fn overlay_stays_within_its_budget_and_runs_stay_few() {
+    fn memtable_stays_within_budget_and_sstables_stay_few() {
         sim::run(1, async {
             let disk = SimDisk::new(1);
             disk.plant_dir("/data").unwrap();
@@ -421,7 +424,7 @@ mod tests {
                 engine.digest()
             );
             drop(engine);
-            assert_eq!(budget.used(), 0, "its share is given back");
+            assert_eq!(budget.used(), 0, "its share is released");
             merger.close();
             merging.await.unwrap();
         });

@@ -1,10 +1,11 @@
-//! Rows written since the last checkpoint, in memory: one tree for new batches, over frozen trees that a checkpoint
-//! writes out.
+//! The memtable: rows written since the last checkpoint. One tree receives new batches, on top of
+//! frozen trees that a checkpoint writes out.
 //!
 //! Always true:
 //! * a frozen layer never changes, and is dropped once a durable checkpoint holds it;
-//! * mark and digest are those of the newest batch, and change together with its rows;
-//! * a moment is a point between two batches, numbered upwards. A layer has the number of the moment that froze it.
+//! * the mark and digest are those of the newest batch, and change together with its rows;
+//! * a freeze (`moment`) happens between two batches, and freezes are numbered in ascending order.
+//!   A layer has the number of the freeze that created it.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ pub struct Layer {
     pub tree: Tree,
 }
 
-/// A clone is cheap, and is a view.
+/// Cloning is cheap and yields a point-in-time view.
 #[derive(Clone, Default)]
 pub struct Overlay {
     pub newest: Tree,
@@ -29,11 +30,11 @@ pub struct Overlay {
     /// Mark of the newest batch that carried one.
     pub applied: Option<Bytes>,
     pub digest: u128,
-    /// Number of the newest moment.
+    /// The number of the newest freeze.
     pub moments: u64,
 }
 
-/// What a checkpoint records beside the rows.
+/// The state that a checkpoint records in addition to the rows.
 #[derive(Clone, Debug)]
 pub struct Moment {
     pub number: u64,
@@ -42,7 +43,7 @@ pub struct Moment {
 }
 
 impl Overlay {
-    /// `None`: the overlay does not know the key; `Some(None)`: a tombstone.
+    /// Returns `None` if the key is not in the memtable, and `Some(None)` for a tombstone.
     pub fn find(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         self.newest
             .get(key)
@@ -50,7 +51,7 @@ impl Overlay {
             .or_else(|| self.find_frozen(key))
     }
 
-    /// As `find`, without the newest tree.
+    /// Like `find`, but skips the newest tree.
     pub fn find_frozen(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         self.frozen
             .iter()
@@ -69,7 +70,7 @@ impl Overlay {
         );
     }
 
-    /// Freezes everything written so far, and returns that moment.
+    /// Freezes everything written so far and returns the freeze point.
     pub fn freeze(&mut self) -> Moment {
         self.moments += 1;
         if !self.newest.is_empty() {
@@ -89,7 +90,7 @@ impl Overlay {
         }
     }
 
-    /// Layers up to a moment, newest first.
+    /// The layers up to the given freeze, newest first.
     pub fn layers_up_to(&self, moment: u64) -> Vec<Arc<Layer>> {
         self.frozen
             .iter()
@@ -98,7 +99,8 @@ impl Overlay {
             .collect()
     }
 
-    /// Removes the layers up to a moment. Returns them, so that their memory is freed outside any lock.
+    /// Removes the layers up to the given freeze. Returns them so that their memory is freed
+    /// outside any lock.
     pub fn drop_layers(&mut self, moment: u64) -> Vec<Arc<Layer>> {
         let at = self
             .frozen

@@ -1,5 +1,5 @@
-//! The key of an item in the table of places: a tag, then the fields in big-endian. So all frames of a stage lie
-//! together, in order.
+//! The key of an item in the location index: a tag, then the fields in big-endian order. All frames
+//! of a stage are therefore adjacent and sorted.
 //!
 //! ```text
 //!   payload  1 | group u16 | index u64 | term u64                                                       19 bytes
@@ -49,7 +49,7 @@ impl PlaceKey {
         PlaceKey(key)
     }
 
-    /// The key as runs have it.
+    /// The key as stored in SSTables.
     pub fn bytes(&self) -> &[u8] {
         let len = if self.0[0] == PAYLOAD {
             PAYLOAD_LEN
@@ -67,7 +67,7 @@ impl PlaceKey {
         [self.bytes(), &[0]].concat()
     }
 
-    /// Reads a key of a run.
+    /// Decodes a key from an SSTable.
     pub fn read(bytes: &[u8]) -> Result<PlaceKey, EngineError> {
         match (bytes.first(), bytes.len()) {
             (Some(&PAYLOAD), PAYLOAD_LEN) | (Some(&FRAME), FRAME_LEN) => {
@@ -76,8 +76,8 @@ impl PlaceKey {
                 Ok(PlaceKey(key))
             }
             _ => Err(damaged(
-                "a run of the places",
-                format!("a key of {} bytes", bytes.len()),
+                "an SSTable of the location index",
+                format!("invalid key length {}", bytes.len()),
             )),
         }
     }
@@ -107,8 +107,8 @@ impl PlaceKey {
                 frame: number(20, 24) as u32,
             }),
             tag => Err(damaged(
-                "a run of the places",
-                format!("a key with tag {tag}"),
+                "an SSTable of the location index",
+                format!("unknown key tag {tag}"),
             )),
         }
     }
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn item_reads_back_from_its_key() {
+    fn item_round_trips_through_its_key() {
         let stage = StageId {
             group: GroupId(3),
             incarnation: 4,

@@ -1,20 +1,21 @@
-//! What the table of places knows of the log's segments: the live bytes of each, up to where the table is complete,
-//! and which places behind that point are void.
+//! The location index's summary of the log: the live bytes of each segment, the position up to
+//! which the index is complete, and the void locations after that position.
 //!
-//! Every change of the table updates it, and the table's manifest has a copy:
+//! Every change to the index updates it, and the index's manifest stores a copy:
 //!
 //! ```text
 //!   | version 1 or 2 (u8) | meta complete (u64 LE) | blob complete (u64 LE) | segments (u32 LE) |
 //!   | stream (u8) | segment (u32 LE) | bytes (u64 LE) | items (u64 LE) | ...
-//!   version 2 only, when something is void: | void places (u32 LE) | stream (u8) | position (u64 LE) | ...
+//!   version 2 only, when something is void: | void locations (u32 LE) | stream (u8) | position (u64 LE) | ...
 //! ```
-//! Recovery reads the log from the complete point on and records every item that it finds. Some of them were dropped
-//! before the checkpoint. No replayed entry would drop them again, and their places would keep their segments for
-//! ever. Hence:
+//! Recovery reads the log from the complete point onward and records every item it finds. Some of
+//! those were dropped before the checkpoint. No replayed entry would drop them again, so their
+//! locations would pin their segments forever.
 //!
 //! Always true:
-//! * a place behind the complete point that was recorded and dropped is void, and recovery does not record it again;
-//! * a place that is recorded again, because replay applies its entry again, is not void any more.
+//! * a location after the complete point that was recorded and then dropped is void, and recovery
+//!   does not record it again;
+//! * a location that is recorded again, because replay reapplies its entry, is no longer void.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,9 +24,9 @@ use bytes::Bytes;
 use super::block::{u32_at, u64_at};
 use crate::log::{CompleteUpTo, Place, Position, Stream};
 
-/// The format without void places.
+/// The format without void locations.
 const PLAIN: u8 = 1;
-/// The format with void places.
+/// The format with void locations.
 const WITH_VOID: u8 = 2;
 const HEAD: usize = 21;
 const ROW: usize = 21;
@@ -34,7 +35,7 @@ const VOID_ROW: usize = 9;
 /// The live items of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct LiveBytes {
-    /// Without the records around the items.
+    /// Excludes the record framing around the items.
     pub bytes: u64,
     /// Number of items.
     pub items: u64,
@@ -47,7 +48,7 @@ pub struct PlaceLedger {
     void: BTreeSet<(Stream, Position)>,
 }
 
-/// Whether a place lies at or behind `point` in its stream.
+/// Whether a location is at or after `point` in its stream.
 fn is_behind((stream, position): &(Stream, Position), point: CompleteUpTo) -> bool {
     match stream {
         Stream::Meta => *position >= point.meta,
@@ -56,7 +57,7 @@ fn is_behind((stream, position): &(Stream, Position), point: CompleteUpTo) -> bo
 }
 
 impl PlaceLedger {
-    /// The table has this place from now on.
+    /// Records that a location was added to the index.
     pub fn add(&mut self, place: Place) {
         let live = self
             .live
@@ -67,13 +68,13 @@ impl PlaceLedger {
         self.void.remove(&(place.stream, place.position));
     }
 
-    /// The table does not have this place any more.
+    /// Records that a location was removed from the index.
     pub fn remove(&mut self, place: Place) {
         let key = (place.stream, place.position.segment());
         let live = self.live.entry(key).or_default();
         assert!(
             live.items > 0 && live.bytes >= u64::from(place.len),
-            "{place} is removed and was never added"
+            "{place} is being removed but was never added"
         );
         live.bytes -= u64::from(place.len);
         live.items -= 1;
@@ -85,12 +86,12 @@ impl PlaceLedger {
         }
     }
 
-    /// The place was dropped, but recovery would find it in the log.
+    /// Whether the location was dropped although recovery would still find it in the log.
     pub fn is_void(&self, place: Place) -> bool {
         self.void.contains(&(place.stream, place.position))
     }
 
-    /// Number of void places.
+    /// The number of void locations.
     pub fn voids(&self) -> usize {
         self.void.len()
     }
@@ -117,12 +118,13 @@ impl PlaceLedger {
             .collect()
     }
 
-    /// Up to where the table has every item of the log.
+    /// The positions up to which the index has every item of the log.
     pub fn complete(&self) -> CompleteUpTo {
         self.complete
     }
 
-    /// The table is complete up to here. It never goes back; for a log that lost its end see `rewind`.
+    /// Advances the complete point. It never moves backward; for a log that lost its tail, see
+    /// `rewind`.
     pub fn advance(&mut self, complete: CompleteUpTo) {
         self.complete.meta = self.complete.meta.max(complete.meta);
         self.complete.blob = self.complete.blob.max(complete.blob);
@@ -130,22 +132,23 @@ impl PlaceLedger {
         self.void.retain(|place| is_behind(place, complete));
     }
 
-    /// Whether the ledger knows anything behind these ends.
+    /// Whether the ledger refers to anything past these positions.
     pub fn knows_behind(&self, ends: CompleteUpTo) -> bool {
         self.complete.meta > ends.meta
             || self.complete.blob > ends.blob
             || self.void.iter().any(|place| is_behind(place, ends))
     }
 
-    /// The streams lost everything behind these ends, and other records will be written there. A void place behind
-    /// them is not void any more, because another record may come to lie at the same position.
+    /// The streams lost everything past these positions, and new records will be written there.
+    /// Locations past them are no longer void, because another record may be stored at the same
+    /// position.
     pub fn rewind(&mut self, ends: CompleteUpTo) {
         self.complete.meta = self.complete.meta.min(ends.meta);
         self.complete.blob = self.complete.blob.min(ends.blob);
         self.void.retain(|place| !is_behind(place, ends));
     }
 
-    /// At most.
+    /// An upper bound.
     pub(super) fn encoded_len(&self) -> usize {
         HEAD + self.live.len() * ROW + 4 + self.void.len() * VOID_ROW
     }
@@ -175,7 +178,7 @@ impl PlaceLedger {
         Bytes::from(out)
     }
 
-    /// `None`: these are not the bytes of a ledger.
+    /// Returns `None` if the bytes are not a valid ledger.
     pub fn decode(bytes: &[u8]) -> Option<PlaceLedger> {
         let with_void = match *bytes.first()? {
             PLAIN => false,
@@ -225,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ledger_reads_back_from_its_bytes() {
+    fn ledger_round_trips() {
         let mut ledger = PlaceLedger::default();
         assert_eq!(PlaceLedger::decode(&ledger.encode()), Some(ledger.clone()));
         let place = |stream, segment, len| Place {
@@ -256,9 +259,9 @@ mod tests {
         assert_eq!(PlaceLedger::decode(&[3; HEAD]), None, "another version");
     }
 
-    /// Every later version reads these bytes.
+    /// Every later version must read these bytes.
     #[test]
-    fn ledger_with_void_places_keeps_its_bytes() {
+    fn encoding_with_void_locations_is_stable() {
         let mut ledger = PlaceLedger::default();
         ledger.advance(CompleteUpTo {
             meta: Position(100),
@@ -284,7 +287,7 @@ mod tests {
         assert_eq!(
             ledger.voids(),
             2,
-            "before the complete point, and back again"
+            "locations before the complete point or added again are not void"
         );
         let golden = [
             &[2][..],

@@ -1,22 +1,26 @@
-//! The table of places: where each item (an inline payload, a frame of a chunk) lies in this node's log.
+//! The location index: where each item (an inline payload or a frame of a chunk) is stored in this
+//! node's log.
 //!
-//! It is not replicated: rows name items, and each node finds them here. The table has the same runs as the engines,
-//! under an overlay of its own with rows of fixed size.
+//! It is not replicated: rows reference items, and each node looks them up here. The index uses the
+//! same SSTables as the engines, under its own memtable of fixed-size rows.
 //!
 //! ```text
 //!   append -> durable -> insert(item, place)        apply drops it -> remove(item)       compaction -> replace_if
-//!   checkpoint(complete) -> run + manifest { up to where the table is complete, live bytes of each segment }
+//!   checkpoint(complete) -> SSTable + manifest { complete point, live bytes of each segment }
 //!   open -> manifest; recovery scans the log from the complete point on -> insert_recovered
 //! ```
 //! Always true:
-//! * live bytes and items of a segment are those of the rows that name it, also if something is inserted or removed
-//!   twice;
-//! * a checkpoint has every change made before its call, and calls the table complete only as far as a caller did
-//!   before;
-//! * a place changes only from the expected one (`replace_if`), so that a dropped item stays dropped;
-//! * an item dropped before a checkpoint stays dropped when recovery finds it in the log (`place_ledger`).
+//! * a segment's live bytes and items match the rows that reference it, even if something is
+//!   inserted or removed twice;
+//! * a checkpoint includes every change made before its call, and declares the index complete only
+//!   as far as a caller already did;
+//! * a location changes only from the expected value (`replace_if`), so a dropped item stays
+//!   dropped;
+//! * an item dropped before a checkpoint stays dropped when recovery finds it in the log
+//!   (`place_ledger`).
 //!
-//! Elsewhere: when to remove (`replica`), what to compact (`log`), the order of checkpoints (`BeforeDurable`).
+//! Elsewhere: when to remove (`replica`), what to compact (`log`), the order of checkpoints
+//! (`BeforeDurable`).
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -40,19 +44,20 @@ use super::{EngineError, on_env_thread};
 use crate::ids::{StageId, VShard};
 use crate::log::{Cause, CompleteUpTo, Item, Liveness, Place, Stream};
 
-/// Memory of a row in the overlay: 24 bytes of key, 24 of place, and unused space of the B-tree.
+/// Memory per memtable row: 24 bytes of key, 24 of location, and unused B-tree space.
 const ROW_COST: usize = 72;
-/// Memory of a void place.
+/// Memory per void location.
 const VOID_COST: usize = 24;
-/// A large stage is removed in steps of so many frames, so that inserts do not wait for long. Tests need more than
-/// one step, too.
+/// A large stage is removed in steps of this many frames, so that inserts do not wait long. It is
+/// small in tests so that they take several steps.
 const FRAMES_PER_STEP: usize = if cfg!(test) { 5 } else { 256 };
-/// A shorter record counts as this long, because recovery's work grows with the number of records, too.
+/// Shorter records count as this long, because recovery's work also grows with the number of
+/// records.
 const MIN_RECORD_COST: u64 = 4 << 10;
-/// `wait_for_blob_bytes` wakes up once for so many bytes, not for every frame.
+/// `wait_for_blob_bytes` wakes up once per this many bytes instead of for every frame.
 const BLOB_BYTES_STEP: u64 = 1 << 20;
 
-/// The rows of one overlay; `None`: dropped.
+/// The rows of one memtable; `None` means dropped.
 pub(super) type Rows = BTreeMap<PlaceKey, Option<Place>>;
 
 pub type ItemsOfSegments = BTreeMap<(Stream, u32), Vec<(Item, Place)>>;
@@ -81,11 +86,11 @@ pub(super) struct Table {
     ledger: PlaceLedger,
     /// The ledger of the durable checkpoint.
     durable: PlaceLedger,
-    /// Items that each segment has lost since the table was opened.
+    /// Items dropped from each segment since the index was opened.
     dropped: BTreeMap<(Stream, u32), LiveBytes>,
     /// Bytes of the blob records that were recorded since the durable checkpoint began. Recovery would scan them.
     new_blob_bytes: u64,
-    /// Changes so far.
+    /// The number of changes so far.
     changes: u64,
 }
 
@@ -121,7 +126,7 @@ impl Places {
         let ledger = match set.manifest().extra.is_empty() {
             true => PlaceLedger::default(),
             false => PlaceLedger::decode(&set.manifest().extra).ok_or_else(|| {
-                damaged(CURRENT, "the ledger of places in its manifest does not fit")
+                damaged(CURRENT, "the location index summary in its manifest is invalid")
             })?,
         };
         let table = Table {
@@ -140,12 +145,12 @@ impl Places {
         })))
     }
 
-    /// `None`: the item was never here, or was dropped.
+    /// Returns `None` if the item was never stored here or was dropped.
     pub fn get(&self, item: &Item) -> Result<Option<Place>, EngineError> {
         self.0.find(&PlaceKey::of(item))
     }
 
-    /// The table as it is now. It copies what has changed since the last checkpoint.
+    /// A view of the current index. Copies the changes since the last checkpoint.
     pub fn view(&self) -> PlacesView {
         let table = self.0.table.read();
         let newest = Arc::new(table.newest.clone());
@@ -155,14 +160,14 @@ impl Places {
         }
     }
 
-    /// Returns the place that the item had before.
+    /// Returns the item's previous location.
     pub fn insert(&self, item: &Item, place: Place) -> Result<Option<Place>, EngineError> {
         let _guard = self.0.changing.lock();
         self.0.set(PlaceKey::of(item), Some(place))
     }
 
-    /// As `insert`, for an item that recovery found in the log. One that was dropped before the table's checkpoint
-    /// stays dropped. Returns whether the table did not have the item.
+    /// Like `insert`, for an item that recovery found in the log. An item dropped before the
+    /// index's checkpoint stays dropped. Returns whether the item was newly added.
     pub fn insert_recovered(&self, item: &Item, place: Place) -> Result<bool, EngineError> {
         if self.0.table.read().ledger.is_void(place) {
             return Ok(false);
@@ -170,13 +175,13 @@ impl Places {
         self.insert(item, place).map(|before| before.is_none())
     }
 
-    /// Returns the place that the item had.
+    /// Returns the item's previous location.
     pub fn remove(&self, item: &Item) -> Result<Option<Place>, EngineError> {
         let _guard = self.0.changing.lock();
         self.0.set(PlaceKey::of(item), None)
     }
 
-    /// Removes an item if its place is `place`. `false`: it is not, and nothing was changed.
+    /// Removes an item if its location is `place`. Otherwise returns false and changes nothing.
     pub fn remove_if(&self, item: &Item, place: Place) -> Result<bool, EngineError> {
         let _guard = self.0.changing.lock();
         let key = PlaceKey::of(item);
@@ -186,7 +191,8 @@ impl Places {
         self.0.set(key, None).map(|_| true)
     }
 
-    /// Inserts (`Some`) and removes (`None`) several items, in order. After an error the changes before it stay.
+    /// Inserts (`Some`) and removes (`None`) several items sequentially. On error, the earlier
+    /// changes remain.
     pub fn change(
         &self,
         changes: impl IntoIterator<Item = (Item, Option<Place>)>,
@@ -198,12 +204,14 @@ impl Places {
         Ok(())
     }
 
-    /// Changes a place from `from` to `to`. `false`: it is not `from` any more, and nothing was changed.
+    /// Changes a location from `from` to `to`. If it is no longer `from`, returns false and changes
+    /// nothing.
     pub fn replace_if(&self, item: &Item, from: Place, to: Place) -> Result<bool, EngineError> {
         self.insert_if(item, Some(from), to)
     }
 
-    /// Sets a place if it is still `before` (`None`: the item has none). `false`: it is not, and nothing was changed.
+    /// Sets a location if it is still `before` (`None` if the item has none). Otherwise returns
+    /// false and changes nothing.
     pub fn insert_if(
         &self,
         item: &Item,
@@ -218,7 +226,8 @@ impl Places {
         self.0.set(key, Some(place)).map(|_| true)
     }
 
-    /// Bytes were written to a place that the table will not have. Recovery must not record it.
+    /// Marks a location that was written but will not enter the index, so that recovery does not
+    /// record it.
     pub fn void(&self, place: Place) {
         let _guard = self.0.changing.lock();
         let mut table = self.0.table.write();
@@ -227,7 +236,7 @@ impl Places {
         table.changes += 1;
     }
 
-    /// The frames of a stage, of chunks with these ordinals, ascending.
+    /// The frames of a stage's chunks with these ordinals, ascending.
     pub fn stage_frames(
         &self,
         vshard: VShard,
@@ -241,7 +250,7 @@ impl Places {
             .collect()
     }
 
-    /// Removes the frames of a stage, of chunks with these ordinals. Returns how many there were.
+    /// Removes the frames of a stage's chunks with these ordinals. Returns how many there were.
     pub fn remove_stage(
         &self,
         vshard: VShard,
@@ -268,14 +277,14 @@ impl Places {
         self.0.table.read().ledger.live(stream, segment)
     }
 
-    /// Items that a segment has lost since the table was opened.
+    /// Items dropped from a segment since the index was opened.
     pub(crate) fn dropped(&self, stream: Stream, segment: u32) -> LiveBytes {
         let table = self.0.table.read();
         let dropped = table.dropped.get(&(stream, segment));
         dropped.copied().unwrap_or_default()
     }
 
-    /// The segment was deleted.
+    /// Forgets a deleted segment.
     pub(crate) fn forget_segment(&self, stream: Stream, segment: u32) {
         self.0.table.write().dropped.remove(&(stream, segment));
     }
@@ -285,15 +294,15 @@ impl Places {
         self.0.table.read().ledger.segments()
     }
 
-    /// Whether the table, now or in its durable checkpoint, has a place in a segment. A segment without one that lies
-    /// before `complete` may be deleted.
+    /// Whether the current index or its durable checkpoint has a location in a segment. An
+    /// unreferenced segment before `complete` may be deleted.
     pub fn references(&self, stream: Stream, segment: u32) -> bool {
         let table = self.0.table.read();
         table.ledger.live(stream, segment).items > 0
             || table.durable.live(stream, segment).items > 0
     }
 
-    /// The items in these segments. Reads the whole table once, for any number of segments.
+    /// The items in these segments. Reads the whole index once, for any number of segments.
     pub fn items_in(&self, segments: &[(Stream, u32)]) -> Result<ItemsOfSegments, EngineError> {
         let segment_of = |place: &Place| (place.stream, place.position.segment());
         let inside = |place: &Place| segments.contains(&segment_of(place));
@@ -305,13 +314,13 @@ impl Places {
         Ok(found)
     }
 
-    /// Items behind `after` in the order of the table: to go through all of it in pages.
+    /// Items after `after` in key order, for paging through the whole index.
     pub fn items(&self, after: Option<&Item>, limit: usize) -> Result<Vec<Item>, EngineError> {
         let found = self.items_where(after, |_| true, limit)?;
         Ok(found.into_iter().map(|(item, _)| item).collect())
     }
 
-    /// As `items`, but only those whose place `wanted` accepts. May read the whole table.
+    /// Like `items`, but only those whose location `wanted` accepts. May read the whole index.
     pub fn items_where(
         &self,
         after: Option<&Item>,
@@ -325,14 +334,15 @@ impl Places {
         rows.map(|(key, place)| Ok((key.item()?, place))).collect()
     }
 
-    /// Up to where the durable checkpoint has every item. Recovery scans the log from there on.
+    /// The positions up to which the durable checkpoint has every item. Recovery scans the log from
+    /// there.
     pub fn complete(&self) -> CompleteUpTo {
         self.0.table.read().durable.complete()
     }
 
-    /// Damage took the end of the log, which now ends before the point up to which this table is complete. Other
-    /// records will be written there, and a table that still called itself complete would make every later recovery
-    /// skip them. Durable when it returns; call it before anything is appended.
+    /// Moves the complete point back after damage has truncated the log before that point. New
+    /// records will be written there, and every later recovery would skip them if the index still
+    /// claimed to be complete. Durable on return; call it before anything is appended.
     pub fn rewind(&self, ends: CompleteUpTo) -> BoxFuture<'static, Result<(), EngineError>> {
         let mut table = self.0.table.write();
         if !table.ledger.knows_behind(ends) && !table.durable.knows_behind(ends) {
@@ -340,14 +350,14 @@ impl Places {
         }
         table.ledger.rewind(ends);
         table.durable.rewind(ends);
-        // A change like any other: the next checkpoint writes it.
+        // Count it as a change, so that the next checkpoint writes it.
         table.changes += 1;
         drop(table);
         self.checkpoint(CompleteUpTo::default())
     }
 
-    /// Makes every change before this call durable, and records that the table is complete up to `complete`, which
-    /// the caller has made sure of. Calls that come together share one checkpoint.
+    /// Makes every change before this call durable and records that the index is complete up to
+    /// `complete`, which the caller must guarantee. Concurrent calls share one checkpoint.
     pub fn checkpoint(
         &self,
         complete: CompleteUpTo,
@@ -375,7 +385,7 @@ impl Places {
         self.0.budget.held()
     }
 
-    /// An upper estimate of the run and the manifest that a checkpoint writes.
+    /// An upper estimate of the size of the SSTable and manifest that a checkpoint writes.
     pub(crate) fn checkpoint_bytes(&self) -> u64 {
         let table = self.0.table.read();
         (table.bytes() + table.ledger.encoded_len()) as u64
@@ -389,24 +399,24 @@ impl Places {
         self.0.store.damage()
     }
 
-    /// Files that were repaired since the table was opened.
+    /// Files that were repaired since the index was opened.
     pub fn repaired(&self) -> Vec<RepairedFile> {
         self.0.store.repaired()
     }
 
-    /// Repairs damaged files from their twins.
+    /// Repairs damaged files from their mirror copies.
     pub fn repair(&self) -> BoxFuture<'static, Result<Vec<RepairedFile>, EngineError>> {
         let inner = self.0.clone();
         on_env_thread("repair", async move { inner.store.repair().await })
     }
 
-    /// Checks the next block of the runs. Returns the bytes read; `None` at the end.
+    /// Verifies the next SSTable block. Returns the bytes read, or `None` at the end.
     pub fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64> {
         self.0.store.scrub_next(position)
     }
 }
 
-/// The places at one moment.
+/// A point-in-time view of the location index.
 pub struct PlacesView {
     /// Newest first.
     overlays: Vec<Arc<Rows>>,
@@ -472,7 +482,8 @@ impl Inner {
         if *covered >= wanted && durable.meta >= at_least.meta && durable.blob >= at_least.blob {
             return Ok(());
         }
-        // Frozen only now, so that this checkpoint covers all callers that waited for the one before.
+        // Freeze only now, so that this checkpoint covers all callers that waited for the previous
+        // one.
         let (layers, ledger, changes, blob_bytes) = {
             let _guard = self.changing.lock();
             let mut table = self.table.write();
@@ -490,7 +501,7 @@ impl Inner {
         let merged: Arc<Rows> = match &layers[..] {
             [] => Arc::default(),
             [only] => only.clone(),
-            // The checkpoint before this one failed.
+            // The previous checkpoint failed.
             several => Arc::new(
                 several
                     .iter()
@@ -525,10 +536,10 @@ impl Inner {
 }
 
 pub(super) fn decode(row: impl AsRef<[u8]>) -> Result<Place, EngineError> {
-    Place::decode(row.as_ref()).ok_or_else(|| damaged("a run of the places", "a row is no place"))
+    Place::decode(row.as_ref()).ok_or_else(|| damaged("an SSTable of the location index", "a row is not a valid location"))
 }
 
-/// The rows of an overlay, for a `RunWriter`.
+/// The rows of a memtable, as input for a `RunWriter`.
 struct RowsOf<'a> {
     rows: std::collections::btree_map::Iter<'a, PlaceKey, Option<Place>>,
     tombstones: bool,
@@ -584,7 +595,7 @@ impl Liveness for Places {
         let moved = self.replace_if(item, from, to);
         let moved = moved.map_err(Cause::new)?;
         if !moved {
-            // Dropped meanwhile. Recovery must not record the copy.
+            // The item was dropped in the meantime. Recovery must not record the copy.
             self.void(to);
         }
         Ok(moved)

@@ -1,6 +1,7 @@
-//! Reads ranges of the table of places: the frames of a stage, the items of a segment.
+//! Range scans over the location index: the frames of a stage, the items of a segment.
 //!
-//! The table changes meanwhile. A range is read in pages, and each page shows one moment.
+//! The index may change during a scan. A range is read in pages, and each page is consistent in
+//! itself.
 
 use std::collections::btree_map::IntoIter;
 use std::iter::Peekable;
@@ -13,11 +14,11 @@ use super::places::{Inner, Rows, decode};
 use crate::ids::{StageId, VShard};
 use crate::log::Place;
 
-/// Rows of each overlay that are copied while the table is locked.
+/// The number of rows copied from each memtable while the index is locked.
 const PAGE: usize = if cfg!(test) { 7 } else { 4096 };
 
 impl Inner {
-    /// Frames of a stage behind `after`, ascending.
+    /// Frames of a stage after `after`, ascending.
     pub(super) fn stage_rows(
         &self,
         vshard: VShard,
@@ -60,14 +61,14 @@ impl Inner {
         }
     }
 
-    /// The first page of a range, dropped rows included, and its last key if more rows may follow. A page is so short
-    /// that the table is locked for a moment only.
+    /// The first page of a range, including dropped rows, and its last key if more rows may follow.
+    /// Pages are short so that the index is locked only briefly.
     fn page(
         &self,
         from: Bound<PlaceKey>,
         to: &[u8],
     ) -> Result<(Page, Option<PlaceKey>), EngineError> {
-        // Overlay before runs: a checkpoint moves rows from the overlay to the runs.
+        // Read the memtable before the SSTables, because a checkpoint moves rows in that direction.
         let (mut newer, mut last) = (Rows::new(), None::<PlaceKey>);
         {
             let table = self.table.read();
@@ -99,7 +100,7 @@ impl Inner {
         let run_to = last.map_or(to.to_vec(), |last| last.behind());
         let set = self.store.set();
         let mut sources = Vec::new();
-        // A scan of the whole table must not push out the blocks that lookups need.
+        // A full scan must not evict the blocks that lookups need.
         set.add_sources(&run_from, &run_to, !to.is_empty(), &mut sources)?;
         Ok((
             Page {
@@ -111,7 +112,7 @@ impl Inner {
     }
 }
 
-/// Rows of the overlay over rows of the runs.
+/// Memtable rows layered over SSTable rows.
 struct Page {
     newer: Peekable<IntoIter<PlaceKey, Option<Place>>>,
     older: Peekable<Merged>,

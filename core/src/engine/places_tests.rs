@@ -1,4 +1,4 @@
-//! Tests of the table of places on the simulated disk.
+//! Tests of the location index on the simulated disk.
 
 #![allow(clippy::unwrap_used)]
 
@@ -86,7 +86,7 @@ fn complete(meta: u64, blob: u64) -> CompleteUpTo {
     }
 }
 
-/// Rows, lookups and figures of segments equal the model's.
+/// Checks that rows, lookups and per-segment statistics match the model.
 fn same(places: &Places, model: &Model) {
     let mut live: BTreeMap<(Stream, u32), LiveBytes> = BTreeMap::new();
     let mut inside: BTreeMap<(Stream, u32), Model> = BTreeMap::new();
@@ -163,7 +163,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
-    fn table_is_a_map_whose_figures_follow_every_change(steps in steps()) {
+    fn index_and_segment_statistics_match_a_model(steps in steps()) {
         sim::run(1, async {
             let disk = new_disk();
             let mut places = open(&disk, true).await;
@@ -206,9 +206,9 @@ proptest! {
     }
 }
 
-/// Recovery inserts items again that the checkpoint may have already: nothing is counted twice.
+/// Recovery reinserts items that the checkpoint may already have. Nothing is counted twice.
 #[test]
-fn telling_a_place_again_changes_nothing() {
+fn reinserting_a_location_changes_nothing() {
     sim::run(1, async {
         let disk = new_disk();
         let places = open(&disk, false).await;
@@ -236,9 +236,10 @@ fn telling_a_place_again_changes_nothing() {
     });
 }
 
-/// A segment may be deleted only when neither the table nor its durable checkpoint names an item in it.
+/// A segment may be deleted only when neither the index nor its durable checkpoint references an
+/// item in it.
 #[test]
-fn segment_stays_named_until_a_checkpoint_is_durable() {
+fn segment_stays_referenced_until_a_checkpoint_is_durable() {
     sim::run(1, async {
         let disk = new_disk();
         let places = open(&disk, false).await;
@@ -256,7 +257,8 @@ fn segment_stays_named_until_a_checkpoint_is_durable() {
     });
 }
 
-/// Nine groups make checkpoints at the same time. Each waits for one that has its changes, and only few are written.
+/// Nine groups checkpoint at the same time. Each waits for a checkpoint that includes its changes,
+/// and only a few are written.
 #[test]
 fn concurrent_checkpoints_are_written_together() {
     sim::run(1, async {
@@ -276,7 +278,7 @@ fn concurrent_checkpoints_are_written_together() {
                     let reopened = open(&after, false).await;
                     assert!(
                         reopened.get(&payload(n)).unwrap().is_some(),
-                        "what came before the call is durable"
+                        "changes made before the call are durable"
                     );
                     assert!(reopened.complete().meta >= Position(n));
                 })
@@ -298,7 +300,7 @@ fn concurrent_checkpoints_are_written_together() {
 
 /// A failed checkpoint loses nothing. The next one has the changes of both.
 #[test]
-fn failed_checkpoint_of_the_places_is_made_up_for() {
+fn next_checkpoint_includes_the_changes_of_a_failed_one() {
     sim::run(1, async {
         for kind in [
             OpKind::Create,
@@ -332,9 +334,10 @@ fn failed_checkpoint_of_the_places_is_made_up_for() {
     });
 }
 
-/// Power fails at every operation: the table has the old checkpoint or the new one, with figures that fit its rows.
+/// Power fails at every operation. The index has the old checkpoint or the new one, with statistics
+/// that match its rows.
 #[test]
-fn crash_anywhere_leaves_a_table_that_was_there_once() {
+fn crash_anywhere_leaves_the_old_index_or_the_new_one() {
     for twins in [false, true] {
         let disk = new_disk();
         let mut promises: Vec<(u64, Vec<(Model, CompleteUpTo)>)> =
@@ -385,10 +388,10 @@ fn crash_anywhere_leaves_a_table_that_was_there_once() {
     }
 }
 
-/// The table was complete up to a point behind the end of the log. After a crash recovery must read what is written
-/// there since.
+/// The index was complete up to a point past the end of the log. After a crash, recovery must read
+/// what has been written there since.
 #[test]
-fn a_table_falls_back_to_where_the_log_ends_and_stays_there() {
+fn complete_point_rewinds_durably_to_the_end_of_the_log() {
     sim::run(1, async {
         let disk = new_disk();
         let places = open(&disk, true).await;
@@ -411,9 +414,10 @@ fn a_table_falls_back_to_where_the_log_ends_and_stays_there() {
     });
 }
 
-/// The place of a dropped record is void. If the log loses that record, another one may be written at the same place.
+/// The location of a dropped record is void. If the log loses that record, another one may be
+/// written at the same location.
 #[test]
-fn a_record_written_over_a_lost_void_one_is_recorded() {
+fn record_written_over_a_lost_void_record_is_recovered() {
     sim::run(1, async {
         let disk = new_disk();
         let places = open(&disk, true).await;

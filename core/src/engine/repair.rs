@@ -1,9 +1,10 @@
-//! Looks for damaged files, and repairs them from their twins.
+//! Finds damaged files and repairs them from their mirror copies.
 //!
 //! Always true:
-//! * a damaged file is replaced, by a rename, only when its replacement was checked block by block and as a whole,
-//!   and fsynced;
-//! * a file is left as it is if a block of it is damaged in both copies. Reads of that block keep failing.
+//! * a damaged file is replaced, by a rename, only after its replacement has been verified block by
+//!   block and as a whole, and fsynced;
+//! * a file is left unchanged if one of its blocks is damaged in both copies. Reads of that block
+//!   keep failing.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +21,8 @@ use crate::env::disk::Open;
 
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// How far a scrubber got. It names the run by its id, because runs come and go meanwhile.
+/// A scrubber's progress. It identifies the SSTable by ID, because SSTables are added and removed
+/// during a scrub.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ScrubPosition {
     run: Option<RunId>,
@@ -28,8 +30,8 @@ pub struct ScrubPosition {
 }
 
 impl RunStore {
-    /// Checks the next block in every copy and notes damage. Returns the bytes read; `None` at the end. The caller
-    /// limits the rate.
+    /// Verifies the next block in every copy and records damage. Returns the bytes read, or `None`
+    /// at the end. The caller limits the rate.
     pub fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64> {
         if *position == ScrubPosition::default() {
             self.scrub_manifest();
@@ -49,7 +51,7 @@ impl RunStore {
         } else {
             0
         };
-        // Behind a block that is damaged in every copy the next one cannot be found.
+        // If a block is damaged in every copy, the start of the next one cannot be found.
         let next = run.scrub_block(at).unwrap_or(run.meta().len);
         *position = ScrubPosition {
             run: Some(run.meta().id),
@@ -58,9 +60,10 @@ impl RunStore {
         Some(next - at)
     }
 
-    /// Notes files that were deleted or truncated. A deleted run is still open, so it can be repaired without its twin.
+    /// Records files that were deleted or truncated. A deleted SSTable is still open, so it can be
+    /// repaired without its mirror copy.
     pub fn check_files(&self) {
-        // A switch is under way, which adds and removes files.
+        // A switch is in progress, which adds and removes files.
         let Ok(_guard) = self.switch.try_lock() else {
             return;
         };
@@ -88,7 +91,7 @@ impl RunStore {
 
     /// Checks every copy of the current manifest and of CURRENT.
     fn scrub_manifest(&self) {
-        // A switch is under way and writes all of them again.
+        // A switch is in progress and rewrites all of them.
         let Ok(_guard) = self.switch.try_lock() else {
             return;
         };
@@ -106,13 +109,14 @@ impl RunStore {
                 let is_whole = || read().is_ok_and(|bytes| bytes == **wanted);
                 if generation > 0 && !is_whole() && !is_whole() {
                     self.damage_list
-                        .note(&name, "is not what was written", true);
+                        .note(&name, "its content differs from what was written", true);
                 }
             }
         }
     }
 
-    /// Repairs damaged files from their twins, as far as possible. Others stay in `damage`.
+    /// Repairs damaged files from their mirror copies where possible. The others remain in
+    /// `damage`.
     pub async fn repair(&self) -> Result<Vec<RepairedFile>, EngineError> {
         let _guard = self.rewriting.lock().await;
         let before = self.repaired().len();
@@ -144,7 +148,7 @@ impl RunStore {
         Ok(self.repaired().split_off(before))
     }
 
-    /// Creates the store's directory again if it was deleted, with those above it.
+    /// Recreates the store's directory and its ancestors if they were deleted.
     async fn restore_directory(&self) -> Result<(), EngineError> {
         let is_missing = |dir: &&Path| {
             let listed = self.disk.list(dir);
@@ -152,7 +156,7 @@ impl RunStore {
                 && listed.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
         };
         let missing: Vec<&Path> = self.dir.ancestors().take_while(is_missing).collect();
-        let failed = || io_error("create the store's directory again");
+        let failed = || io_error("recreate the store's directory");
         for dir in missing.into_iter().rev() {
             self.disk.create_dir_all(dir).map_err(failed())?;
             let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -162,7 +166,7 @@ impl RunStore {
         Ok(())
     }
 
-    /// Writes one copy of a run again, each block from a copy where it is intact.
+    /// Rewrites one copy of an SSTable, taking each block from a copy in which it is intact.
     async fn rewrite(&self, run: &Run, copy: usize) -> Result<(), EngineError> {
         let name = run.meta().file_name(copy == 1);
         let new = format!("{name}.new");
@@ -180,7 +184,7 @@ impl RunStore {
         if crc.finalize() != run.meta().crc64 {
             return Err(damaged(
                 name,
-                "its blocks are good but not those of the manifest",
+                "its blocks are valid, but its checksum does not match the manifest",
             ));
         }
         file.sync_data()
@@ -217,10 +221,10 @@ mod tests {
     use super::*;
     use crate::env::sim::{self, Fault, OpKind, SimDisk};
 
-    /// A reader may still use a run that a merge or a snapshot has replaced. What it cannot read there needs no repair, and must
-    /// not keep the group from releasing anything.
+    /// A reader may still use an SSTable that a merge or a snapshot has replaced. Damage there
+    /// needs no repair and must not prevent the group from releasing anything.
     #[test]
-    fn damage_in_a_run_that_was_replaced_is_not_listed() {
+    fn damage_in_a_replaced_sstable_is_not_listed() {
         sim::run(1, async {
             let disk = SimDisk::new(1);
             disk.plant_dir("/data").unwrap();
@@ -247,7 +251,7 @@ mod tests {
             };
             let reader = engine.view();
             cannot_read(&*reader);
-            assert_eq!(engine.damage().len(), 2, "a run and its twin");
+            assert_eq!(engine.damage().len(), 2, "an SSTable and its mirror copy");
             let gone = engine
                 .store()
                 .switch(|all| all.runs.clear(), RunStore::publish);

@@ -1,6 +1,8 @@
-//! Who may replace the runs of a store: several merges, each with runs of its own, or one install or repair.
+//! Controls which tasks may replace a store's SSTables: either several merges on disjoint SSTables,
+//! or one install or repair.
 //!
-//! Always true: a merge stops at its next row once an install or a repair waits, because it may have hours left.
+//! Always true: a merge stops at its next row as soon as an install or a repair is waiting, because
+//! the merge may have hours left.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -25,7 +27,7 @@ pub(super) struct Rewriting {
 }
 
 impl Rewriting {
-    /// Exclusive access to all runs.
+    /// Exclusive access to all SSTables.
     pub(super) async fn lock(&self) -> RwLockWriteGuard<'_, ()> {
         let _waiting = self.waiting.clone();
         self.lock.write().await
@@ -40,7 +42,8 @@ impl Rewriting {
     }
 }
 
-/// Keeps installs and repairs out, and other merges away from the runs that it took.
+/// Excludes installs and repairs, and keeps other merges from using the SSTables that it has
+/// claimed.
 pub(super) struct MergeClaim<'a> {
     _shared: RwLockReadGuard<'a, ()>,
     of: &'a Rewriting,
@@ -48,7 +51,8 @@ pub(super) struct MergeClaim<'a> {
 }
 
 impl MergeClaim<'_> {
-    /// Takes the runs that `choose` picks. It gets the number of runs that are newer than those of all other merges.
+    /// Claims the SSTables that `choose` picks. `choose` receives the number of SSTables that are
+    /// newer than those of all other merges.
     pub(super) fn take(
         &mut self,
         runs: &[Arc<Run>],
@@ -79,7 +83,7 @@ impl Drop for MergeClaim<'_> {
     }
 }
 
-/// Rows that end with an error when an install or a repair waits.
+/// A row source that fails as soon as an install or a repair is waiting.
 pub(super) struct InterruptibleRows<'a> {
     rows: Merged,
     waiting: &'a Arc<()>,

@@ -1,10 +1,11 @@
-//! RocksDB as a table: the well-known LSM tree in C++. Only with the feature `rocksdb`.
+//! RocksDB as a table. Requires the `rocksdb` feature.
 //!
-//! Always true: its memtables reach the disk in the order in which they were filled, so the mark never survives the
-//! rows before it. Its write-ahead log is off, because the node log has every change.
+//! Always true: its memtables reach the disk in the order in which they were filled, so the mark
+//! never survives without the rows before it. Its write-ahead log is disabled, because the node's
+//! log has every change.
 //!
-//! RocksDB does its own I/O on the real disk. With `sled_table` it is the one exception to `env`, so it is never
-//! simulated.
+//! RocksDB does its own I/O on the real disk. It and `sled_table` are the only code that bypasses
+//! `env`, so it is never simulated.
 
 use std::path::Path;
 
@@ -16,7 +17,7 @@ use rocksdb::{
 
 use super::table::{Change, Database};
 
-/// A full memtable is written out, and a smaller one at the end of a checkpoint.
+/// A memtable is flushed when it reaches this size, and at the end of a checkpoint.
 const MEMTABLE_BYTES: usize = 8 << 20;
 
 pub struct RocksDb(DB);

@@ -8,7 +8,8 @@ const ROW_COST: usize = 16 + 8;
 const TOMBSTONE: u32 = 1 << 31;
 const WORD: usize = 4;
 
-/// Key and value in one allocation of their own. A slice of a request's buffer would keep the whole buffer in memory.
+/// Key and value in one dedicated allocation. A slice of a request's buffer would keep the whole
+/// buffer in memory.
 #[derive(Clone)]
 pub struct Row(Arc<[u8]>);
 
@@ -17,7 +18,7 @@ impl Row {
     pub fn new(key: &[u8], value: Option<&[u8]>, scratch: &mut Vec<u8>) -> Row {
         assert!(
             key.len() < TOMBSTONE as usize,
-            "a key of {} bytes",
+            "key too long: {} bytes",
             key.len()
         );
         scratch.clear();

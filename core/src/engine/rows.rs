@@ -4,12 +4,12 @@
 //!   body    | entry, entry, ... | restart offsets (u32 LE each) | number of restarts (u32 LE) |
 //!   entry   | shared (varint) | own key bytes (varint) | row length + 1, 0 = tombstone (varint) | key bytes | row |
 //! ```
-//! An entry states how many leading bytes its key shares with the key before. At a restart it shares none, so that a
-//! search can start there. Data, index and root blocks have this form.
+//! An entry records how many leading bytes its key shares with the previous key. At a restart point
+//! it shares none, so a search can start there. Data, index and root blocks use this format.
 //!
 //! Always true:
-//! * keys ascend strictly;
-//! * any other bytes give an error, never a panic and never a wrong row.
+//! * keys are strictly ascending;
+//! * malformed bytes cause an error, never a panic or a wrong row.
 
 use std::ops::Range;
 
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use super::block::{BadBlock, HEADER, u32_at};
 use super::row::shared_prefix;
 
-/// Entries from one restart to the next.
+/// The number of entries between restart points.
 const RESTART_EVERY: u32 = 8;
 
 /// Appends a LEB128 number.
@@ -30,7 +30,8 @@ pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Reads a LEB128 number at `*at` and advances `*at`. `None`: it is cut off or too long.
+/// Reads a LEB128 number at `*at` and advances `*at`. Returns `None` if it is truncated or too
+/// long.
 pub fn take_varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
@@ -89,7 +90,7 @@ impl RowsBuilder {
         &self.last
     }
 
-    /// Returns the body. The builder is empty again.
+    /// Returns the body and resets the builder.
     pub fn finish(&mut self) -> Vec<u8> {
         let mut body = std::mem::take(&mut self.body);
         for restart in &self.restarts {
@@ -122,9 +123,9 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// Checks the restarts only. Entries are checked when they are read.
+    /// Validates only the restart points. Entries are validated when they are read.
     pub fn parse(body: Bytes) -> Result<Rows, BadBlock> {
-        let bad = || BadBlock("restarts do not fit the block".into());
+        let bad = || BadBlock("the restart array does not fit in the block".into());
         let tail = body.len().checked_sub(4).ok_or_else(bad)?;
         let restarts = u32_at(&body, tail) as usize;
         let entries_end = restarts
@@ -179,10 +180,10 @@ impl Rows {
                 next,
             })
         };
-        read().ok_or_else(|| BadBlock(format!("entry at {at} does not fit the block")))
+        read().ok_or_else(|| BadBlock(format!("entry at {at} extends past the end of the block")))
     }
 
-    /// The last restart whose key is not above `key`, or the first.
+    /// The last restart point whose key is not greater than `key`, or the first one.
     fn restart_before(&self, key: &[u8]) -> Result<usize, BadBlock> {
         let (mut low, mut high) = (0, self.restarts);
         while low + 1 < high {
@@ -197,8 +198,9 @@ impl Rows {
         Ok(low)
     }
 
-    /// The first entry not below `key`, and whether it is `key` itself. It builds no keys: it remembers how many
-    /// bytes of `key` the entry before matched, and compares that with how many bytes the next one shares.
+    /// The first entry not less than `key`, and whether it equals `key`. It does not reconstruct
+    /// keys: it tracks how many bytes of `key` the previous entry matched and compares that with
+    /// how many bytes the next entry shares.
     fn lower_bound(&self, key: &[u8]) -> Result<Option<(bool, Entry)>, BadBlock> {
         if self.restarts == 0 {
             return Ok(None);
@@ -209,9 +211,11 @@ impl Rows {
             let entry = self.entry(at)?;
             at = entry.next;
             match entry.shared.cmp(&matched) {
-                // It differs from `key` where the entry before did, which was below.
+                // It differs from `key` at the same byte as the previous entry, which was less than
+                // `key`.
                 std::cmp::Ordering::Greater => continue,
-                // It is above the entry before within the bytes that matched `key`, so it is above `key`.
+                // It exceeds the previous entry within the bytes that matched `key`, so it is
+                // greater than `key`.
                 std::cmp::Ordering::Less => return Ok(Some((false, entry))),
                 std::cmp::Ordering::Equal => {}
             }
@@ -225,7 +229,7 @@ impl Rows {
         Ok(None)
     }
 
-    /// `None`: the block does not have the key; `Some(None)`: a tombstone.
+    /// Returns `None` if the key is not in the block, and `Some(None)` for a tombstone.
     pub fn find(&self, key: &[u8]) -> Result<Option<Option<Range<usize>>>, BadBlock> {
         Ok(self
             .lower_bound(key)?
@@ -233,12 +237,12 @@ impl Rows {
             .map(|(_, entry)| entry.row))
     }
 
-    /// The row of the first key not below `key`.
+    /// The row of the first key not less than `key`.
     pub fn at_or_after(&self, key: &[u8]) -> Result<Option<Range<usize>>, BadBlock> {
         Ok(self.lower_bound(key)?.and_then(|(_, entry)| entry.row))
     }
 
-    /// A cursor that stands before the first row.
+    /// A cursor positioned before the first row.
     pub fn cursor(self) -> RowsCursor {
         RowsCursor {
             rows: self,
@@ -269,14 +273,14 @@ impl RowsCursor {
         .cursor()
     }
 
-    /// Stands before the first row of another block. Reuses the key's buffer.
+    /// Positions the cursor before the first row of another block. Reuses the key buffer.
     pub fn enter(&mut self, rows: Rows) {
         self.rows = rows;
         self.next = 0;
         self.on_row = false;
     }
 
-    /// Leaves the block: the cursor stands on no row.
+    /// Leaves the block, so that the cursor is not on any row.
     pub fn enter_nothing(&mut self) {
         self.enter(Rows {
             body: Bytes::new(),
@@ -285,7 +289,7 @@ impl RowsCursor {
         });
     }
 
-    /// Moves to the first key not below `key`. `false`: the block has none.
+    /// Moves to the first key not less than `key`. Returns false if the block has no such key.
     pub fn seek(&mut self, key: &[u8]) -> Result<bool, BadBlock> {
         self.on_row = false;
         if self.rows.restarts == 0 {
@@ -300,7 +304,7 @@ impl RowsCursor {
         Ok(false)
     }
 
-    /// `false`: there is no further row.
+    /// Returns false if there are no more rows.
     pub fn advance(&mut self) -> Result<bool, BadBlock> {
         self.on_row = false;
         if self.next >= self.rows.entries_end {
@@ -309,7 +313,7 @@ impl RowsCursor {
         let entry = self.rows.entry(self.next)?;
         if entry.shared > self.key.len() {
             return Err(BadBlock(format!(
-                "entry at {} shares more than there is",
+                "entry at {} has a shared prefix longer than the previous key",
                 self.next
             )));
         }
@@ -334,7 +338,7 @@ impl RowsCursor {
         self.row.clone().map(|row| &self.rows.body[row])
     }
 
-    /// As `row`, but it shares the block's memory.
+    /// Like `row`, but shares the block's memory.
     pub fn shared_row(&self) -> Option<Bytes> {
         self.row.clone().map(|row| self.rows.slice(row))
     }
@@ -351,7 +355,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rows_of_a_block_are_found_again(
+        fn block_lookups_and_seeks_match_a_model(
             model in proptest::collection::btree_map(
                 proptest::collection::vec(0u8..4, 0..10),
                 proptest::option::of(proptest::collection::vec(any::<u8>(), 0..20)), 0..200),
@@ -381,7 +385,7 @@ mod tests {
             prop_assert_eq!(rows.at_or_after(&asked).unwrap().map(|r| rows.slice(r).to_vec()), first);
         }
 
-        /// Checksums pass only what was written, but a reader must not fall over whatever it is given.
+        /// Checksums normally catch corruption first, but a reader must not panic on any input.
         #[test]
         fn arbitrary_bytes_never_panic_a_reader(body in proptest::collection::vec(any::<u8>(), 0..200), key: Vec<u8>) {
             if let Ok(rows) = Rows::parse(Bytes::from(body)) {

@@ -1,14 +1,16 @@
-//! A run: an immutable file of sorted rows, searched in place.
+//! An SSTable: an immutable file of sorted rows, searched in place.
 //!
-//! A lookup reads root (in memory), filter, index block, data block. Blocks are checked and then cached. With a twin,
-//! a block that is damaged in one file is read from the other, and the damaged file is noted for repair. A run that
-//! cannot be read at all keeps its place in the store: reads within its range of keys get an error.
+//! A lookup reads the root (in memory), a filter, an index block and a data block. Blocks are
+//! verified and then cached. With a mirror copy, a block that is damaged in one file is read from
+//! the other, and the damaged file is recorded for repair. An SSTable that is entirely unreadable
+//! stays in the store, and reads within its key range fail.
 //!
 //! Always true:
-//! * a row comes only from a block whose checksum, run and offset are right;
-//! * "absent" is answered only after the blocks that would hold the key were read.
+//! * a row is returned only from a block whose checksum, SSTable ID and offset are correct;
+//! * a key is reported as absent only after the blocks that would hold it have been read.
 //!
-//! Elsewhere: writing (`run_writer`), which runs there are (`manifest`), repair from the twin (`repair`).
+//! Elsewhere: writing (`run_writer`), the list of SSTables (`manifest`), repair from the mirror
+//! copy (`repair`).
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -30,7 +32,7 @@ pub const FORMAT: u32 = 1;
 /// Length of a footer's body. The last bytes are zero, reserved for later versions.
 pub const FOOTER_BODY: usize = 88;
 pub const FOOTER_LEN: usize = HEADER + FOOTER_BODY;
-/// A header that states more than this is damaged.
+/// A header that claims a greater length is damaged.
 const MAX_BLOCK_LEN: usize = 1 << 30;
 
 /// A way to read a file: through the page cache, or from the device.
@@ -38,7 +40,7 @@ type ReadAt = fn(&dyn File, &mut [u8], u64) -> std::io::Result<usize>;
 const CACHED: ReadAt = |file, buf, at| file.read_at(buf, at);
 const UNCACHED: ReadAt = |file, buf, at| file.read_uncached_at(buf, at);
 
-/// A run as the manifest describes it.
+/// An SSTable as the manifest describes it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RunMeta {
     pub id: RunId,
@@ -56,18 +58,18 @@ pub struct RunMeta {
 }
 
 impl RunMeta {
-    /// Name of the file, or of its twin.
+    /// The name of the file or of its mirror copy.
     pub fn file_name(&self, twin: bool) -> String {
         format!("{}.run{}", self.id, if twin { ".twin" } else { "" })
     }
 }
 
-/// An open run.
+/// An open SSTable.
 pub struct Run {
     meta: RunMeta,
-    /// The file and its twin, if the store has twins. `None`: it could not be opened.
+    /// The file and its mirror copy, if the store keeps them. `None` if a copy could not be opened.
     copies: RwLock<Vec<Option<Arc<dyn File>>>>,
-    /// `Err`: nothing of the run can be read.
+    /// `Err` if the SSTable is entirely unreadable.
     root: Result<Root, BadBlock>,
     cache: Arc<BlockCache>,
     file: FileId,
@@ -84,8 +86,8 @@ impl Drop for Run {
 }
 
 impl Run {
-    /// Opens a run and its twin. It never fails: a damaged or missing file is noted, and reads that need it get the
-    /// error.
+    /// Opens an SSTable and its mirror copy. Never fails: a damaged or missing file is recorded,
+    /// and reads that need it get the error.
     pub fn open(
         disk: &dyn Disk,
         dir: &Path,
@@ -105,7 +107,7 @@ impl Run {
                     Ok((len, file)) => {
                         if len != meta.len {
                             faults
-                                .push((name, format!("{len} bytes long instead of {}", meta.len)));
+                                .push((name, format!("length mismatch: expected {}, found {len}", meta.len)));
                         }
                         Some(file)
                     }
@@ -145,7 +147,7 @@ impl Run {
         let footer = self.read_block(BlockKind::Footer, at, FOOTER_LEN)?;
         if u32_at(&footer, 0) != FORMAT {
             return Err(self.damage(&format!(
-                "format {}, this version reads {FORMAT}",
+                "it has format {}, but this version reads format {FORMAT}",
                 u32_at(&footer, 0)
             )));
         }
@@ -176,12 +178,12 @@ impl Run {
         &self.meta
     }
 
-    /// Why nothing of the run can be read, if that is so.
+    /// The reason, if the SSTable is entirely unreadable.
     pub fn broken(&self) -> Option<&str> {
         self.root.as_ref().err().map(|bad| bad.0.as_str())
     }
 
-    /// Replaces a damaged copy by its repaired file.
+    /// Replaces a damaged copy with its repaired file.
     pub(super) fn replace_copy(&self, copy: usize, file: Arc<dyn File>) {
         if let Some(slot) = self.copies.write().get_mut(copy) {
             *slot = Some(file);
@@ -196,13 +198,13 @@ impl Run {
             Ok(read) if read == len => Ok(Bytes::from(block)),
             Ok(read) => {
                 let end = at + read as u64;
-                Err(BadBlock(format!("ends at {end} of {}", self.meta.len)))
+                Err(BadBlock(format!("truncated at {end} of {} bytes", self.meta.len)))
             }
             Err(cause) => Err(BadBlock(format!("block at {at} cannot be read: {cause}"))),
         }
     }
 
-    /// The checked body of a block, from the first copy where it is intact.
+    /// The verified body of a block, from the first copy in which it is intact.
     fn read_block(&self, kind: BlockKind, at: u64, len: usize) -> Result<Bytes, EngineError> {
         self.first_good(|copy| {
             let block = self.read_copy(copy, at, len, CACHED)?;
@@ -217,7 +219,7 @@ impl Run {
         let copies = self.copies.read().len();
         let mut faults: Vec<(usize, BadBlock)> = Vec::new();
         for copy in 0..copies {
-            // Read twice before it counts as damaged: a device may also misread.
+            // Read twice before declaring damage, because read errors can be transient.
             match read(copy).or_else(|_| read(copy)) {
                 Ok(found) => {
                     for (copy, bad) in faults {
@@ -244,19 +246,21 @@ impl Run {
         let header = self.read_copy(copy, at, HEADER, read)?;
         let (kind, len) = peek(&header).ok_or_else(|| bad("no header"))?;
         if len > MAX_BLOCK_LEN || at + len as u64 > self.meta.len {
-            return Err(bad(&format!("{len} bytes reach over the end")));
+            return Err(bad(&format!("its {len} bytes extend past the end of the file")));
         }
         let block = self.read_copy(copy, at, len, read)?;
         unseal(kind, self.meta.id, at, &block)?;
         Ok(block)
     }
 
-    /// The whole checked block that begins at `at`, header included: for copying a run or sending it.
+    /// The complete, verified block at `at`, including its header, for copying or sending an
+    /// SSTable.
     pub fn raw_block(&self, at: u64) -> Result<Bytes, EngineError> {
         self.first_good(|copy| self.read_whole_block(copy, at, CACHED))
     }
 
-    /// Checks the block at `at` in every copy and notes damage. Returns where the next block begins.
+    /// Verifies the block at `at` in every copy and records damage. Returns the offset of the next
+    /// block.
     pub fn scrub_block(&self, at: u64) -> Result<u64, EngineError> {
         let copies = self.copies.read().len();
         let read: Vec<_> = (0..copies)
@@ -273,7 +277,7 @@ impl Run {
             }
         }
         good.map(|block| at + block.len() as u64)
-            .ok_or_else(|| self.damage(&format!("block at {at} is bad")))
+            .ok_or_else(|| self.damage(&format!("block at {at} is corrupt")))
     }
 
     fn cached(
@@ -287,7 +291,7 @@ impl Run {
             return Ok(found);
         }
         if len > MAX_BLOCK_LEN {
-            return Err(self.damage(&format!("a block of {len} bytes")));
+            return Err(self.damage(&format!("invalid block length {len}")));
         }
         let body = self.read_block(kind, at, len)?;
         let block = match kind {
@@ -309,7 +313,7 @@ impl Run {
     ) -> Result<Rows, EngineError> {
         match self.cached(kind, at, len, keep)? {
             Cached::Rows(rows) => Ok(rows),
-            Cached::Filter(_) => Err(self.damage(&format!("a filter lies at {at}"))),
+            Cached::Filter(_) => Err(self.damage(&format!("unexpected filter block at {at}"))),
         }
     }
 
@@ -327,7 +331,8 @@ impl Run {
         Ok(filter::may_hold(body, hash))
     }
 
-    /// An index block. `keep`: it stays in memory, held by the run or in the cache.
+    /// Reads an index block. With `keep`, it stays in memory, either pinned by the SSTable or in
+    /// the cache.
     pub(super) fn index(&self, part: &Part, keep: bool) -> Result<Rows, EngineError> {
         if let Some(held) = part.held_index.get() {
             return Ok(held.clone());
@@ -340,12 +345,13 @@ impl Run {
         Ok(rows)
     }
 
-    /// Keeps a block for as long as the run is open, if there is room. Returns whether it does.
+    /// Pins a block for as long as the SSTable is open, if capacity allows. Returns whether it is
+    /// pinned.
     fn hold<T: Clone>(&self, slot: &OnceLock<T>, block: &T, bytes: usize) -> bool {
         if !self.cache.pin(bytes) {
             return false;
         }
-        // Another reader was faster: its block is kept, and counted once.
+        // Another reader was faster. Keep its block and count it only once.
         if slot.set(block.clone()).is_err() {
             self.cache.unpin(bytes);
         }
@@ -356,11 +362,11 @@ impl Run {
         let mut at = 0;
         match (take_varint(place, &mut at), take_varint(place, &mut at)) {
             (Some(offset), Some(len)) => Ok((offset, len as usize)),
-            _ => Err(self.damage("a place in the index is cut")),
+            _ => Err(self.damage("a block location in the index is truncated")),
         }
     }
 
-    /// `None`: the run does not have the key; `Some(None)`: a tombstone.
+    /// Returns `None` if the key is not in the SSTable, and `Some(None)` for a tombstone.
     pub fn get(&self, key: &[u8], hash: KeyHash) -> Result<Option<Option<Bytes>>, EngineError> {
         if *key < *self.meta.min || *key > *self.meta.max {
             return Ok(None);

@@ -1,6 +1,7 @@
-//! Reads a run in the order of its keys, block by block.
+//! Reads an SSTable in key order, block by block.
 //!
-//! Always true: the row that the cursor stands on comes from a checked block. After an error it stands on no row.
+//! Always true: the current row comes from a verified block. After an error, the cursor is not on
+//! any row.
 
 use std::sync::Arc;
 
@@ -20,8 +21,8 @@ pub struct RunCursor {
 }
 
 impl RunCursor {
-    /// A cursor that stands on no row yet. `keep`: the blocks it reads stay in the cache. Those of a merge would push
-    /// out all others.
+    /// A cursor that is not on any row yet. With `keep`, the blocks it reads stay in the cache.
+    /// Merges do not set it, because their blocks would evict all others.
     pub fn new(run: Arc<Run>, keep: bool) -> RunCursor {
         RunCursor {
             run,
@@ -32,7 +33,7 @@ impl RunCursor {
         }
     }
 
-    /// Moves to the first key not below `key`.
+    /// Moves to the first key not less than `key`.
     pub fn seek(&mut self, key: &[u8]) -> Result<(), EngineError> {
         self.data.enter_nothing();
         if *key > *self.run.meta().max {
@@ -45,16 +46,18 @@ impl RunCursor {
         }
         let below = self.index.seek(key).map_err(|bad| run.bad(bad))?;
         if below && self.enter_data()? && !self.data.seek(key).map_err(|bad| run.bad(bad))? {
-            // The key of the index entry may lie above the block's last key, and `key` between the two.
+            // The index entry's key may be greater than the block's last key, with `key` between
+            // the two.
             return self.next_block();
         }
         Ok(())
     }
 
-    /// As `seek`, from a row that is below `key`: mostly within the same data or index block.
+    /// Like `seek`, from a row less than `key`. Usually stays within the same data or index block.
     pub fn skip_to(&mut self, key: &[u8]) -> Result<(), EngineError> {
         let run = self.run.clone();
-        // An index entry's key is not below any key of its block, and below every key of the next.
+        // An index entry's key is at least every key of its block, and less than every key of the
+        // next.
         if !self.index.on_row() || *key > *self.index.key() {
             if run.root()?.find(key) != self.part {
                 return self.seek(key);
@@ -128,7 +131,7 @@ impl RunCursor {
         self.data.row()
     }
 
-    /// As `row`, but it shares the block's memory.
+    /// Like `row`, but shares the block's memory.
     pub fn shared_row(&self) -> Option<Bytes> {
         self.data.shared_row()
     }

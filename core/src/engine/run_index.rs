@@ -1,6 +1,6 @@
-//! The root of a run: for each part, the last key and the places of its index and filter blocks. A reader needs no
-//! more of a run in memory: about 50 bytes for 10,000 rows. Index and filter blocks stay here once they were read, as
-//! long as there is room for them (`BlockCache::pin`).
+//! The root of an SSTable: for each part, the last key and the locations of its index and filter
+//! blocks. This is all that a reader must keep in memory, about 50 bytes per 10,000 rows. Index and
+//! filter blocks stay here once read, as long as capacity allows (`BlockCache::pin`).
 
 use std::sync::OnceLock;
 
@@ -14,14 +14,14 @@ use super::rows::{Rows, take_varint};
 pub(super) struct Part {
     /// Offset and length of the index block.
     pub(super) index: (u64, usize),
-    /// Offset and length of the filter block; length 0: there is none.
+    /// Offset and length of the filter block; length 0 means no filter.
     pub(super) filter: (u64, usize),
     pub(super) held_index: OnceLock<Rows>,
     pub(super) held_filter: OnceLock<Bytes>,
 }
 
 impl Part {
-    /// Bytes of the held blocks.
+    /// Bytes of the pinned blocks.
     pub(super) fn held(&self) -> usize {
         let index = self.held_index.get().map_or(0, Rows::bytes);
         index + self.held_filter.get().map_or(0, Bytes::len)
@@ -50,7 +50,7 @@ impl Root {
                 Some(filter_len),
             ] = numbers
             else {
-                return Err(BadBlock("a place in the root is cut".into()));
+                return Err(BadBlock("a block location in the root is truncated".into()));
             };
             root.keys.extend_from_slice(cursor.key());
             root.ends.push(root.keys.len() as u32);
@@ -72,7 +72,7 @@ impl Root {
         &self.keys[from as usize..self.ends[number] as usize]
     }
 
-    /// The first part that may hold `key` or keys above it.
+    /// The first part that may hold `key` or greater keys.
     pub(super) fn find(&self, key: &[u8]) -> usize {
         let (mut low, mut high) = (0, self.parts.len());
         while low < high {

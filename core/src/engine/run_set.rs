@@ -1,5 +1,6 @@
-//! The open runs of a store under one manifest. A set never changes: a switch creates a new one, and readers of the
-//! old set keep it. Its files may be deleted meanwhile, because open handles stay readable.
+//! The open SSTables of a store under one manifest. A set is immutable: a switch creates a new one,
+//! and existing readers keep the old one. Its files may be deleted in the meantime, because open
+//! handles stay readable.
 
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ impl RunSet {
         &self.runs
     }
 
-    /// Bytes of all runs, without twins.
+    /// Total size of the SSTables, excluding mirror copies.
     pub fn bytes(&self) -> u64 {
         self.runs.iter().map(|run| run.meta().len).sum()
     }
@@ -43,7 +44,7 @@ impl RunSet {
         }
     }
 
-    /// `None`: no run has the key; `Some(None)`: a tombstone.
+    /// Returns `None` if no SSTable has the key, and `Some(None)` for a tombstone.
     pub fn find(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, EngineError> {
         if self.runs.is_empty() {
             return Ok(None);
@@ -57,7 +58,8 @@ impl RunSet {
         Ok(None)
     }
 
-    /// Adds a cursor at `from` for every run that may have keys of the range. `keep`: see [`RunCursor::new`].
+    /// Adds a cursor at `from` for every SSTable that may overlap the range. For `keep`, see
+    /// [`RunCursor::new`].
     pub fn add_sources(
         &self,
         from: &[u8],
@@ -78,7 +80,7 @@ impl RunSet {
     }
 }
 
-/// A scan that could not begin.
+/// A scan that failed to start.
 pub(super) fn failed(error: EngineError) -> RowIter<'static> {
     Box::new(std::iter::once(Err(error)))
 }

@@ -1,19 +1,20 @@
-//! A directory of runs under a manifest. It changes in one way only: a *switch* to the next manifest.
+//! A directory of SSTables under a manifest. It changes only by a *switch* to the next manifest.
 //!
-//! Engines and the table of places have their overlays on top of this.
+//! The engines and the location index put their memtables on top of this.
 //!
 //! Always true:
-//! * the set in memory belongs to the current manifest, or to the one before while a switch is under way;
-//! * a file is removed only after a manifest that does not name it is durable;
-//! * no file of a failed switch is removed or overwritten: its manifest may have reached the disk and be the current
-//!   one.
+//! * the set in memory belongs to the current manifest, or to the previous one during a switch;
+//! * a file is removed only after a manifest that does not list it is durable;
+//! * no file of a failed switch is removed or overwritten, because its manifest may have reached
+//!   the disk and be current.
 //!
-//! With `twins` every run, manifest and CURRENT is written twice, because a group with a single voter has no peer to
-//! fetch from. Reads use either copy, and `repair` replaces a damaged one.
+//! With `twins`, every SSTable, manifest and CURRENT has a mirror copy, because a group with a
+//! single voter has no peer to fetch from. Reads use either copy, and `repair` replaces a damaged
+//! one.
 //!
-//! Every `async` function here blocks on a real disk: call it on an env thread.
-//! Elsewhere: opening (`store_open`), bytes (`manifest`, `run_writer`), when to merge (`merge`), repair (`repair`),
-//! checkpoints of other members (`incoming`).
+//! Every `async` function here blocks on a real disk, so call it on an env thread.
+//! Elsewhere: opening (`store_open`), file formats (`manifest`, `run_writer`), when to merge
+//! (`merge`), repair (`repair`), checkpoints from other replicas (`incoming`).
 
 use std::io;
 use std::path::PathBuf;
@@ -41,28 +42,28 @@ use crate::env::disk::{Disk, File, Open};
 pub enum IfMissing {
     /// The store may be new.
     Create,
-    /// The store was there before, so its absence is damage.
+    /// The store existed before, so its absence is damage.
     Fail,
 }
 
 #[derive(Clone)]
 pub struct StoreOptions {
     pub disk: Arc<dyn Disk>,
-    /// Nothing else lies there.
+    /// Nothing else may be stored there.
     pub dir: PathBuf,
-    /// Whether everything is written twice.
+    /// Whether every file has a mirror copy.
     pub twins: bool,
     pub if_missing: IfMissing,
-    /// One for all stores of the node.
+    /// Shared by all stores of the node.
     pub cache: Arc<BlockCache>,
 }
 
-/// Bytes that a store has written since it was opened, twins included.
+/// Bytes that a store has written since it was opened, including mirror copies.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct BytesWritten {
-    /// Runs of checkpoints, and manifests.
+    /// SSTables written by checkpoints, and manifests.
     pub checkpoints: u64,
-    /// Runs that merges wrote.
+    /// SSTables written by merges.
     pub merges: u64,
 }
 
@@ -73,7 +74,7 @@ impl std::ops::AddAssign for BytesWritten {
     }
 }
 
-/// What one switch leaves for the next.
+/// State carried over from one switch to the next.
 #[derive(Default)]
 pub(super) struct Switch {
     /// The highest generation of any switch, failed ones included.
@@ -91,13 +92,13 @@ pub struct RunStore {
     pub(super) set: RwLock<Arc<RunSet>>,
     pub(super) switch: Mutex<Switch>,
     pub(super) next_run: AtomicU64,
-    /// Held while current runs are replaced.
+    /// Held while current SSTables are being replaced.
     pub(super) rewriting: Rewriting,
     pub(super) by_checkpoints: AtomicU64,
     pub(super) by_merges: AtomicU64,
 }
 
-/// Turns an I/O error into ours. `step`: what was being done.
+/// Wraps an I/O error in an `EngineError`. `step` describes the operation that failed.
 pub(super) fn io_error<T: AsRef<str>>(step: T) -> impl FnOnce(io::Error) -> EngineError {
     move |cause| EngineError::Io {
         step: step.as_ref().to_owned(),
@@ -134,19 +135,19 @@ impl RunStore {
         self.damage_list.forget(name);
         match self.disk.remove(&self.dir.join(name)) {
             Err(cause) if cause.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(file = name, %cause, "could not remove a file; the next open will");
+                tracing::warn!(file = name, %cause, "could not remove a file; will retry when the store is next opened");
             }
             _ => {}
         }
     }
 
-    /// The current runs.
+    /// The current SSTables.
     pub fn set(&self) -> Arc<RunSet> {
         self.set.read().clone()
     }
 
-    /// Damaged files of the current set. A reader of an earlier one may find damage in a run that is gone by now: nobody could repair
-    /// it, and nothing is lost with it.
+    /// Damaged files of the current set. Damage that a reader of an earlier set finds in a removed
+    /// SSTable is omitted: it cannot be repaired, and no data is lost.
     pub fn damage(&self) -> Vec<DamagedFile> {
         let mut damaged = self.damage_list.all();
         if !damaged.is_empty() {
@@ -170,13 +171,14 @@ impl RunStore {
 
     pub(super) fn create(&self, name: &str) -> Result<Arc<dyn File>, EngineError> {
         let path = self.dir.join(name);
-        let _ = self.disk.remove(&path); // Left by a failed attempt: no manifest names it.
+        let _ = self.disk.remove(&path); // Left by a failed attempt: no manifest lists it.
         self.disk
             .open(&path, Open::CreateNew)
             .map_err(io_error(format!("create {name}")))
     }
 
-    /// Writes rows as a new run and its twin, fsynced. No manifest names the run yet. `None`: there were no rows.
+    /// Writes and fsyncs a new SSTable and its mirror copy. No manifest lists it yet. Returns
+    /// `None` if there were no rows.
     pub async fn write_run(
         &self,
         rows: &mut dyn RowSource,
@@ -232,13 +234,13 @@ impl RunStore {
         written.map(Some)
     }
 
-    /// The usual `publish` of `switch`.
+    /// The default `publish` for `switch`.
     pub fn publish(slot: &RwLock<Arc<RunSet>>, set: Arc<RunSet>) {
         *slot.write() = set;
     }
 
-    /// Makes a changed manifest durable, then calls `publish` with the slot of the current set and the new set.
-    /// New runs must have been written and fsynced before.
+    /// Makes a changed manifest durable, then calls `publish` with the slot of the current set and
+    /// the new set. New SSTables must already be written and fsynced.
     pub async fn switch(
         &self,
         change: impl FnOnce(&mut Manifest),
@@ -251,7 +253,7 @@ impl RunStore {
         switch.attempted += 1;
         manifest.generation = switch.attempted;
         manifest.next_run = manifest.next_run.max(self.next_run.load(Ordering::Relaxed));
-        // A damaged run is opened again: an install may have brought an intact file of the same run.
+        // Reopen a damaged SSTable, because an install may have supplied an intact file for it.
         let usable = |run: &&Arc<Run>| {
             run.broken().is_none() && !self.damage_list.contains(&run.meta().file_name(false))
         };
@@ -282,7 +284,7 @@ impl RunStore {
         self.next_run
             .fetch_max(new.manifest.next_run, Ordering::Relaxed);
         publish(&self.set, new.clone());
-        // Every copy of manifest and CURRENT was written again, so damaged ones are repaired.
+        // Every copy of the manifest and CURRENT was rewritten, which repairs damaged ones.
         for name in old_files.iter().filter(|name| !name.contains(".run")) {
             self.damage_list.note_repaired(name);
         }
@@ -305,7 +307,7 @@ impl RunStore {
             if let Some(what) = run.broken() {
                 return Err(damaged(
                     run.meta().file_name(false),
-                    format!("cannot be put in force: {what}"),
+                    format!("cannot be added to the manifest: {what}"),
                 ));
             }
         }

@@ -1,18 +1,18 @@
-//! Writes a run: sorted rows become data blocks, an index, filters and a footer.
+//! Writes an SSTable: sorted rows become data blocks, an index, filters and a footer.
 //!
 //! ```text
 //!   | data | data | ... | filter | index | data | ... | filter | index | root | footer |
 //!    '------ one part --------------------'                              ^ length - FOOTER_LEN
 //! ```
-//! An index block has an entry for each data block: its place, and a key that separates it from the next one (not
-//! below its last key, below the next block's first). The root has the same for index blocks and their filters. A
-//! reader keeps only the root in memory.
+//! An index block has an entry for each data block: its location and a separator key (at least the
+//! block's last key, and less than the next block's first). The root has the same for index blocks
+//! and their filters. A reader keeps only the root in memory.
 //!
 //! Always true:
-//! * the same rows under the same id give the same bytes;
+//! * the same rows under the same ID produce the same bytes;
 //! * all copies get the same writes, and `finish` fsyncs each. The caller fsyncs the directory.
 //!
-//! Elsewhere: reading (`run`), every byte ([runs.md](../../../docs/formats/runs.md)).
+//! Elsewhere: reading (`run`), the byte layout ([runs.md](../../../docs/formats/runs.md)).
 
 use std::io;
 use std::sync::Arc;
@@ -27,19 +27,21 @@ use super::rows::{RowsBuilder, put_varint};
 use super::run::{FOOTER_BODY, FORMAT, RunMeta};
 use crate::env::disk::File;
 
-/// Data blocks are closed at this length. Longer ones make the index smaller. But a listing takes a few rows from
-/// each of 256 places in every run, and would read mostly rows that it does not want.
+/// Data blocks are closed at this length. Longer blocks would shrink the index, but a listing takes
+/// a few rows from each of 256 positions in every SSTable and would mostly read rows that it does
+/// not need.
 pub const BLOCK_TARGET: usize = 4 << 10;
 /// Index blocks are closed at this length.
 const INDEX_TARGET: usize = 8 << 10;
-/// Blocks are written once they have this many bytes together.
+/// Blocks are buffered until they total this many bytes.
 const WRITE_BYTES: usize = 256 << 10;
-/// A large run is fsynced in steps of this length, so that the log's next fsync does not wait for all of it.
+/// A large SSTable is fsynced in steps of this size, so that the log's next fsync does not wait for
+/// all of it.
 const SYNC_BYTES: u64 = 8 << 20;
 
-/// Rows in ascending order of keys, one at a time, without copies.
+/// Yields rows in ascending key order, one at a time, without copying.
 pub trait RowSource: Send {
-    /// Moves to the next row; the first call moves to the first one. `false`: there is none.
+    /// Moves to the next row; the first call moves to the first one. Returns false at the end.
     fn advance(&mut self) -> Result<bool, super::EngineError>;
     fn key(&self) -> &[u8];
     /// `None` for a tombstone.
@@ -54,7 +56,8 @@ pub struct RunWriter {
     index: RowsBuilder,
     root: RowsBuilder,
     hashes: Vec<KeyHash>,
-    /// Last key and place of the newest data block. Its index entry needs a key below the next block's first.
+    /// Last key and location of the newest data block. Its index entry needs a key less than the
+    /// next block's first.
     open_entry: Option<(Vec<u8>, u64, usize)>,
     pending: Vec<Bytes>,
     pending_bytes: usize,
@@ -71,8 +74,8 @@ pub struct RunWriter {
     last_key: Vec<u8>,
 }
 
-/// A short key that is not below `last`, and below `next`: the beginning of `next` up to where the two differ, or
-/// `last`.
+/// A short key that is at least `last` and less than `next`: the prefix of `next` through the first
+/// differing byte, or `last`.
 fn between<'a>(last: &'a [u8], next: &'a [u8]) -> &'a [u8] {
     let end = shared_prefix(last, next) + 1;
     if end < next.len() && end < last.len() {
@@ -110,7 +113,7 @@ impl RunWriter {
         }
     }
 
-    /// Data blocks of another length, as the first version wrote them.
+    /// Overrides the data block size, to reproduce files of the first version.
     #[cfg(test)]
     pub(super) fn with_blocks_of(mut self, bytes: usize) -> RunWriter {
         self.block_target = bytes;
@@ -221,9 +224,9 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Completes the run and makes every copy durable. It must have a row.
+    /// Completes the SSTable, which must not be empty, and makes every copy durable.
     pub async fn finish(mut self) -> io::Result<RunMeta> {
-        assert!(!self.is_empty(), "a run without rows is never written");
+        assert!(!self.is_empty(), "an empty SSTable is never written");
         if !self.data.is_empty() {
             self.close_data();
         }
@@ -280,7 +283,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn separator_lies_between_two_blocks(mut keys in proptest::collection::vec(
+        fn separator_is_between_two_blocks(mut keys in proptest::collection::vec(
             proptest::collection::vec(0u8..3, 0..6), 2)
         ) {
             keys.sort();

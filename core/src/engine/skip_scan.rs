@@ -1,9 +1,10 @@
-//! A scan that can skip many rows, for a listing that rolls up prefixes.
+//! A scan that can skip many rows, for listings that roll up common prefixes.
 //!
-//! A merge of our own sources skips in place: it mostly ends in the same block or the next one, and needs no lookup.
-//! On any other view each skip starts a new scan.
+//! A merge iterator over minikv's own sources skips in place: it usually lands in the same block or
+//! the next one and needs no lookup. On any other view, each skip starts a new scan.
 //!
-//! Always true: a skip never goes back, and what follows it is what a new scan from there would return.
+//! Always true: a skip never moves backward, and the rows after it are those that a new scan from
+//! there would return.
 
 use bytes::Bytes;
 
@@ -27,7 +28,7 @@ enum Rows<'a> {
 }
 
 impl<'a> SkipScan<'a> {
-    /// Rows with `from <= key < to`; an empty `to` means "to the end".
+    /// Rows with `from <= key < to`; an empty `to` means no upper bound.
     pub fn new(view: &'a dyn View, from: &[u8], to: &[u8]) -> SkipScan<'a> {
         let (rows, failed) = match view.merged(from, to) {
             Some(Ok(merged)) => (Rows::Merged(Box::new(merged)), None),
@@ -40,7 +41,7 @@ impl<'a> SkipScan<'a> {
         SkipScan { rows, failed }
     }
 
-    /// Continues at the first row not below `key`.
+    /// Continues at the first row not less than `key`.
     pub fn skip_to(&mut self, key: &[u8]) {
         match &mut self.rows {
             Rows::Merged(merged) => self.failed = merged.skip_to(key).err().or(self.failed.take()),

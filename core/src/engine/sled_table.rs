@@ -1,10 +1,10 @@
 //! sled 0.34 as a table: a log-structured B-tree in pure Rust.
 //!
-//! Always true: a restart finds what sled logged in order and without gaps, so the mark never survives the rows
-//! before it.
+//! Always true: a restart recovers a gapless prefix of what sled logged, so the mark never survives
+//! without the rows before it.
 //!
-//! sled does its own I/O on the real disk. With `rocksdb_table` it is the one exception to `env`, so it is never
-//! simulated.
+//! sled does its own I/O on the real disk. It and `rocksdb_table` are the only code that bypasses
+//! `env`, so it is never simulated.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -20,7 +20,7 @@ pub enum SledError {
     #[error(transparent)]
     Sled(#[from] sled::Error),
     /// For some damaged files sled panics, for others it returns an error.
-    #[error("it panicked while it was opened")]
+    #[error("sled panicked while opening the database")]
     PanickedOnOpen,
 }
 
@@ -32,7 +32,7 @@ impl Database for Sled {
         let config = sled::Config::new()
             .path(dir)
             .cache_capacity(cache_bytes.max(1 << 20) as u64)
-            // Flushed at the end of a checkpoint, not by a clock.
+            // Flush at the end of a checkpoint, not on a timer.
             .flush_every_ms(None);
         let opened = catch_unwind(AssertUnwindSafe(|| config.open()));
         Ok(Sled(opened.map_err(|_| SledError::PanickedOnOpen)??))

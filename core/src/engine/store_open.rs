@@ -1,11 +1,12 @@
-//! Opens a store: finds the current manifest, removes leftover files and notes missing ones.
+//! Opens a store: finds the current manifest, removes leftover files and records missing ones.
 //!
 //! Always true:
-//! * a store that was there before and is gone is an error, never an empty store;
-//! * nothing is written or removed before the current manifest was read and its name is durable;
-//! * no file is removed that this manifest names;
-//! * a copy of CURRENT that a crash left behind catches up before the files that it names are removed, unless the disk refuses the
-//!   write. Otherwise it would be of no use when the other copy is damaged.
+//! * a store that existed before and is now missing is an error, never an empty store;
+//! * nothing is written or removed until the current manifest has been read and its directory entry
+//!   is durable;
+//! * no file that this manifest lists is removed;
+//! * a copy of CURRENT that a crash left outdated is updated before the files it references are
+//!   removed, unless the write fails. Otherwise it would be useless if the other copy were damaged.
 
 use std::io;
 use std::path::Path;
@@ -33,7 +34,7 @@ pub(super) fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Bytes> {
     Ok(Bytes::from(content))
 }
 
-/// The manifest in force, and the state of the copies that lead to it.
+/// The current manifest, and the state of the copies that point to it.
 struct Found {
     manifest: Manifest,
     current: Current,
@@ -44,8 +45,8 @@ struct Found {
 }
 
 impl RunStore {
-    /// Opens the store and removes files that its manifest does not name. Damaged runs do not prevent it (see
-    /// `damage`), a damaged manifest does.
+    /// Opens the store and removes files that its manifest does not list. Succeeds despite damaged
+    /// SSTables (see `damage`), but fails on a damaged manifest.
     pub async fn open(
         options: StoreOptions,
         kind: StoreKind,
@@ -93,18 +94,19 @@ impl RunStore {
                 if manifest.kind != kind {
                     return Err(damaged(
                         CURRENT,
-                        format!("a store of {:?} where {kind:?} was expected", manifest.kind),
+                        format!("wrong store kind: expected {kind:?}, found {:?}", manifest.kind),
                     ));
                 }
-                // After a process kill the rename to this CURRENT may only be in the page cache. A power cut would
-                // undo it, and would need the files of the manifest before. So make it durable before any file is
-                // removed.
+                // After a process kill, the rename to this CURRENT may exist only in the page
+                // cache. A power cut would undo it, and the previous manifest's files would be
+                // needed. So make it durable before removing any file.
                 store.sync_dir().await?;
-                // If this fails, the older generation is removed all the same: no later start may serve less than this one.
+                // The older generation is removed even if this fails, because no later start may
+                // serve older data than this one.
                 if let Some(name) = behind
                     && let Err(error) = store.write_current(&name, &current.encode()).await
                 {
-                    tracing::warn!(%error, dir = %store.dir.display(), "{name} stays behind for now");
+                    tracing::warn!(%error, dir = %store.dir.display(), "could not update the outdated {name}");
                 }
                 store.next_run = AtomicU64::new(manifest.next_run);
                 store.switch.get_mut().attempted = manifest.generation;
@@ -116,10 +118,11 @@ impl RunStore {
                 store.set = RwLock::new(Arc::new(RunSet { manifest, runs }));
                 store.remove_orphans(&names);
                 if !whole {
-                    // A copy of CURRENT or of the manifest is old, damaged or missing. A switch writes all of them
-                    // again. If the disk refuses that now, the store still serves, because one copy can be read.
+                    // A copy of CURRENT or of the manifest is outdated, damaged or missing. A
+                    // switch rewrites all of them. If that fails, the store still works, because
+                    // one copy is readable.
                     if let Err(error) = store.switch(|_| {}, RunStore::publish).await {
-                        tracing::warn!(%error, dir = %store.dir.display(), "manifest stays with one copy for now");
+                        tracing::warn!(%error, dir = %store.dir.display(), "could not rewrite the manifest; continuing with one copy");
                     }
                 }
             }
@@ -127,20 +130,21 @@ impl RunStore {
         Ok(Arc::new(store))
     }
 
-    /// Makes the name of a new store's directory durable.
+    /// Makes the directory entry of a new store durable.
     async fn sync_own_name(&self) -> Result<(), EngineError> {
         let Some(parent) = self.dir.parent() else {
             return Ok(());
         };
         let synced = self.disk.sync_dir(parent).await;
-        // Another fsync would not save what this one has lost, so the next attempt must make the directory again. One that has files
-        // stays: it was durable before they were written.
+        // Repeating the fsync would not recover what this one lost, so the next attempt must create
+        // the directory again. A directory that has files stays: it was durable before they were
+        // written.
         if synced.is_err()
             && let Err(error) = self.disk.remove(&self.dir)
         {
-            tracing::debug!(%error, dir = %self.dir.display(), "the directory of a new store stays");
+            tracing::debug!(%error, dir = %self.dir.display(), "could not remove the directory of a new store");
         }
-        synced.map_err(io_error("sync the directory above a new store"))
+        synced.map_err(io_error("sync the parent directory of a new store"))
     }
 
     fn names(&self) -> Result<Vec<String>, EngineError> {
@@ -154,7 +158,7 @@ impl RunStore {
             .collect())
     }
 
-    /// `None`: a new store.
+    /// Returns `None` for a new store.
     fn find_manifest(
         &self,
         names: &[String],
@@ -190,7 +194,8 @@ impl RunStore {
                 }
             }
         }
-        // A crash may have come between the two renames of a switch. Its manifest is complete, so the later one counts.
+        // A crash may have occurred between the two renames of a switch. Its manifest is complete,
+        // so the newer copy wins.
         let newest = intact.iter().rev().max_by_key(|(_, copy)| copy.generation);
         let Some(&(_, current)) = newest else {
             return Err(fault.unwrap_or_else(|| damaged(CURRENT, "cannot be read")));
@@ -211,7 +216,7 @@ impl RunStore {
                 read.and_then(
                     |bytes| match Current::of(current.generation, &bytes) == current {
                         true => Manifest::decode(&name, &bytes),
-                        false => Err(damaged(&name, "is not the one that CURRENT names")),
+                        false => Err(damaged(&name, "does not match the checksum in CURRENT")),
                     },
                 );
             match checked {
@@ -231,7 +236,7 @@ impl RunStore {
                 behind,
                 whole,
             })),
-            None => Err(fault.unwrap_or_else(|| damaged(CURRENT, "names no manifest"))),
+            None => Err(fault.unwrap_or_else(|| damaged(CURRENT, "references no manifest"))),
         }
     }
 
@@ -242,13 +247,13 @@ impl RunStore {
             .iter()
             .filter(|name| is_ours(name) && !named.contains(name))
         {
-            tracing::info!(file = name, dir = %self.dir.display(), "removing a file that no manifest names");
+            tracing::info!(file = name, dir = %self.dir.display(), "removing a file that no manifest lists");
             self.remove(name);
         }
     }
 }
 
-/// Whether a file was made by a store (and may be removed by one).
+/// Whether a store created this file, and may therefore remove it.
 fn is_ours(name: &str) -> bool {
     name.ends_with(".run")
         || name.ends_with(".run.twin")

@@ -1,17 +1,19 @@
-//! The rows of one checkpoint in a third-party database. They can always be loaded again from the checkpoint's runs.
+//! The rows of one checkpoint in a third-party database. They can always be reloaded from the
+//! checkpoint's SSTables.
 //!
 //! ```text
 //!   row of key K   under "r" K
-//!   the mark       under "m": which runs of the checkpoint the table holds, and which are being loaded
+//!   the mark       under "m": which SSTables of the checkpoint the table holds, and which are being loaded
 //! ```
 //! Always true:
-//! * a table is used only if its mark names the oldest runs of the current manifest. Newer runs are then loaded again;
-//!   loading a run twice gives the same rows. Any other table is erased;
-//! * the mark names a run before its first row is written. So a table never passes off rows of a checkpoint that is
-//!   gone, for example after the data directory was restored from a backup.
+//! * a table is used only if its mark lists the oldest SSTables of the current manifest. Newer
+//!   SSTables are then reloaded, which is idempotent. Any other table is erased;
+//! * the mark lists an SSTable before its first row is written. So a table never serves rows of a
+//!   checkpoint that no longer exists, for example after the data directory was restored from a
+//!   backup.
 //!
-//! Elsewhere: when rows are loaded and who may read meanwhile (`database_engine`); the databases (`sled_table`,
-//! `rocksdb_table`).
+//! Elsewhere: when rows are loaded and what readers see in the meantime (`database_engine`); the
+//! databases (`sled_table`, `rocksdb_table`).
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +29,7 @@ use super::run_writer::RowSource;
 /// A key and its row; `None` removes it.
 pub type Change = (Vec<u8>, Option<Vec<u8>>);
 
-/// A sorted map on the real disk. It may lose everything at any time, but never answers wrongly.
+/// A sorted map on the real disk. It may lose everything at any time, but never returns wrong data.
 pub trait Database: Send + Sync + Sized + 'static {
     type Error: std::error::Error + Send + Sync + 'static;
     /// For messages.
@@ -52,12 +54,13 @@ pub trait Database: Send + Sync + Sized + 'static {
 const ROWS_PER_WRITE: usize = 64;
 const BYTES_PER_WRITE: usize = 256 << 10;
 const ROW: u8 = b'r';
-/// The first key behind all rows.
+/// The first key after all rows.
 const AFTER_ROWS: &[u8] = b"s";
 const MARK: &[u8] = b"m";
 const MARK_FORMAT: u8 = 1;
 
-/// Which runs a table holds and which it will hold once loading has finished, newest first.
+/// The SSTables that a table holds, and those that it will hold once loading has finished, newest
+/// first.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct Mark {
     holds: Vec<RunId>,
@@ -77,7 +80,7 @@ impl Mark {
         bytes
     }
 
-    /// `None`: another format, or damaged. The table is created again.
+    /// Returns `None` for an unknown format or a damaged mark, in which case the table is rebuilt.
     fn decode(bytes: &[u8]) -> Option<Mark> {
         let mut at = 1;
         let mut list = || {
@@ -96,7 +99,8 @@ impl Mark {
         (*bytes.first()? == MARK_FORMAT && bytes.len() == at).then_some(Mark { holds, loading })
     }
 
-    /// How many of the newest `runs` must be loaded. `None`: the table does not belong to these runs.
+    /// How many of the newest `runs` must be loaded. Returns `None` if the table does not belong to
+    /// these SSTables.
     fn missing(&self, runs: &[RunId]) -> Option<usize> {
         let known = !self.holds.is_empty() || runs.is_empty();
         (known && runs.ends_with(&self.loading) && self.loading.ends_with(&self.holds))
@@ -104,7 +108,7 @@ impl Mark {
     }
 }
 
-/// The names of a set's runs, newest first.
+/// The IDs of a set's SSTables, newest first.
 fn names(set: &RunSet) -> Vec<RunId> {
     set.runs().iter().map(|run| run.meta().id).collect()
 }
@@ -129,8 +133,8 @@ impl<D: Database> Table<D> {
         failed::<D>(step, &self.dir)
     }
 
-    /// Opens the table in `dir` and loads the runs that it lacks. `None`: it does not belong to this set, or cannot
-    /// be read.
+    /// Opens the table in `dir` and loads the SSTables that it lacks. Returns `None` if it does not
+    /// belong to this set or cannot be read.
     pub fn open(
         dir: &Path,
         cache_bytes: usize,
@@ -143,7 +147,7 @@ impl<D: Database> Table<D> {
         let (database, mark) = match opened {
             Ok(opened) => opened,
             Err(why) => {
-                tracing::warn!(engine = D::NAME, dir = %dir.display(), %why, "not readable; it is created again");
+                tracing::warn!(engine = D::NAME, dir = %dir.display(), %why, "the database is unreadable; rebuilding it");
                 return Ok(None);
             }
         };
@@ -171,7 +175,7 @@ impl<D: Database> Table<D> {
 
     /// Creates a table in an empty directory and loads all rows of the set.
     pub fn create(dir: &Path, cache_bytes: usize, set: &RunSet) -> Result<Table<D>, EngineError> {
-        let database = D::open(dir, cache_bytes).map_err(failed::<D>("make", dir))?;
+        let database = D::open(dir, cache_bytes).map_err(failed::<D>("create", dir))?;
         let table = Table {
             database,
             dir: dir.to_owned(),
@@ -214,7 +218,7 @@ impl<D: Database> Table<D> {
         Ok(())
     }
 
-    /// The set holds the same rows as before in merged runs: the mark names these from now on.
+    /// Updates the mark after a merge, when the set holds the same rows in different SSTables.
     pub fn adopt_merged_runs(&self, set: &RunSet) -> Result<(), EngineError> {
         let mut holds = self.holds.lock();
         let runs = names(set);
@@ -242,7 +246,7 @@ impl<D: Database> Table<D> {
         found.map_err(self.failed("read"))
     }
 
-    /// The first rows with `from <= key < to`; an empty `to` is the end.
+    /// The first rows with `from <= key < to`; an empty `to` means no upper bound.
     pub fn page(
         &self,
         from: &[u8],
@@ -268,7 +272,7 @@ fn failed<D: Database>(step: &str, dir: &Path) -> impl FnOnce(D::Error) -> Engin
     move |what| EngineError::Damaged {
         file,
         what: format!(
-            "{step}: {what}; stop the server and remove it, it is created again at the start"
+            "{step}: {what}; stop the server and remove this directory, which is rebuilt at the next start"
         ),
     }
 }
@@ -294,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_read_as_it_was_written_and_nothing_else_is() {
+    fn mark_round_trips_and_malformed_marks_are_rejected() {
         for mark in [mark(&[], &[]), mark(&[1], &[1]), mark(&[1], &[3, 2, 1])] {
             let bytes = mark.encode();
             assert_eq!(Mark::decode(&bytes), Some(mark));
@@ -307,15 +311,17 @@ mod tests {
         assert_eq!(Mark::decode(&[1, 255, 255, 255, 255]), None);
     }
 
-    /// The missing runs are known only while the manifest still has the runs that the table names.
+    /// The missing SSTables can be determined only while the manifest still has those that the
+    /// table's mark lists.
     #[test]
-    fn a_table_that_does_not_belong_to_the_runs_is_not_used() {
+    fn table_of_other_sstables_is_not_used() {
         let missing = |mark: Mark, set: &[u64]| mark.missing(&runs(set));
         assert_eq!(missing(mark(&[2, 1], &[2, 1]), &[2, 1]), Some(0));
         assert_eq!(missing(mark(&[2, 1], &[2, 1]), &[4, 3, 2, 1]), Some(2));
         assert_eq!(missing(mark(&[2, 1], &[3, 2, 1]), &[4, 3, 2, 1]), Some(2));
         assert_eq!(missing(mark(&[], &[]), &[]), Some(0));
-        // Merged meanwhile; rolled back below what was being brought in; empty and full; foreign.
+        // Merged in the meantime; rolled back to before the load; empty table but nonempty set;
+        // another store.
         assert_eq!(missing(mark(&[2, 1], &[2, 1]), &[5]), None);
         assert_eq!(missing(mark(&[2, 1], &[3, 2, 1]), &[2, 1]), None);
         assert_eq!(missing(mark(&[], &[]), &[1]), None);

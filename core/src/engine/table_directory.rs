@@ -1,5 +1,5 @@
-//! The directories of a group's tables, numbered. The table with the highest number is current; older ones are removed by
-//! the next start.
+//! The numbered directories of a group's tables. The table with the highest number is current;
+//! older ones are removed at the next start.
 #![allow(
     clippy::disallowed_methods,
     reason = "the databases do their own I/O on the real disk; this makes and removes their directories there"
@@ -52,7 +52,7 @@ pub(super) fn open<D: Database>(
     create_next(database, set)
 }
 
-/// Creates a table beside those that are there.
+/// Creates a table next to the existing ones.
 pub(super) fn create_next<D: Database>(
     database: &DatabaseOptions,
     set: &RunSet,

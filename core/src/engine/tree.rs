@@ -1,21 +1,24 @@
 //! A sorted map in memory with cheap clones: a copy-on-write B+ tree.
 //!
-//! The overlay has many readers and one writer. A view is a clone of the root. The writer copies a node only while a
-//! view shares it, and writes in place otherwise.
+//! The memtable has many readers and one writer. A view is a clone of the root. The writer copies a
+//! node only while a view shares it, and otherwise writes in place.
 //!
-//! A search touches few cache lines. Every node keeps eight bytes of each key, right behind the prefix that all its
-//! keys share (`heads`). So a binary search compares integers, and follows a pointer only for the last candidates.
+//! A search touches few cache lines. Every node stores, for each key, the eight bytes after the
+//! prefix that all its keys share (`heads`). A binary search therefore compares integers and
+//! follows a pointer only for the last candidates.
 //!
 //! Always true:
-//! * keys ascend strictly within a leaf and over all leaves;
-//! * all keys of a node share its first `skip` bytes, and `heads[i]` is made of key `i` behind them;
-//! * an inner node's key `i` is not above any key below child `i`, and is above every key below child `i - 1`.
+//! * keys are strictly ascending within a leaf and across all leaves;
+//! * all keys of a node share its first `skip` bytes, and `heads[i]` holds the bytes of key `i`
+//!   after them;
+//! * an inner node's key `i` is at most every key under child `i`, and greater than every key under
+//!   child `i - 1`.
 
 use std::sync::Arc;
 
 use super::row::{Row, shared_prefix};
 
-/// Most rows of a leaf and children of an inner node.
+/// The maximum number of rows in a leaf and of children of an inner node.
 const FANOUT: usize = 64;
 /// Memory of a leaf. Its arrays are allocated at full length, so that the sum is exact.
 const LEAF_COST: usize = FANOUT * (8 + 16) + 128;
@@ -42,7 +45,8 @@ impl Clone for Node {
     }
 }
 
-/// The eight bytes of `key` behind `skip` as a number that sorts like them. Short keys are filled with zeros.
+/// The eight bytes of `key` after `skip`, as an integer with the same ordering. Short keys are
+/// padded with zeros.
 fn head(key: &[u8], skip: usize) -> u64 {
     let rest = &key[skip..];
     match rest.first_chunk::<8>() {
@@ -100,7 +104,7 @@ impl Node {
         }
     }
 
-    /// The child under which `key` lies or would lie.
+    /// The child that contains or would contain `key`.
     fn child_of(&self, key: &[u8]) -> usize {
         match self.find(key) {
             Ok(at) => at,
@@ -143,7 +147,7 @@ impl Node {
         self.rows.remove(at)
     }
 
-    /// Moves the upper part into a new node. Where keys are inserted in order, the lower node stays full.
+    /// Moves the upper part into a new node. With ascending inserts, the lower node stays full.
     fn split(&mut self, last_put: usize) -> Arc<Node> {
         let at = if last_put + 1 == self.rows.len() {
             last_put
@@ -313,7 +317,7 @@ impl Tree {
         Some((row, freed))
     }
 
-    /// A cursor at the first key not below `from`.
+    /// A cursor at the first key not less than `from`.
     pub fn seek(&self, from: &[u8]) -> TreeCursor {
         seek(self.root.clone(), from)
     }
@@ -346,7 +350,7 @@ pub struct TreeCursor {
 }
 
 impl TreeCursor {
-    /// The row it stands on; `None` at the end.
+    /// The current row, or `None` at the end.
     pub fn row(&self) -> Option<&Row> {
         self.leaf.rows.get(self.at)
     }
@@ -356,7 +360,7 @@ impl TreeCursor {
         self.settle();
     }
 
-    /// Moves to the first key not below `key`, from a row that is below it.
+    /// Moves to the first key not less than `key`. The current key must be less than `key`.
     pub fn skip_to(&mut self, key: &[u8]) {
         if self.leaf.rows.last().is_some_and(|last| key <= last.key()) {
             self.at = self.leaf.find(key).unwrap_or_else(|at| at);
@@ -369,7 +373,7 @@ impl TreeCursor {
         }
     }
 
-    /// Moves to the next leaf when this one is used up.
+    /// Moves to the next leaf when this one is exhausted.
     fn settle(&mut self) {
         while self.at >= self.leaf.rows.len() {
             let Some((node, at)) = self.path.last_mut() else {
@@ -432,7 +436,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn tree_is_a_sorted_map_and_its_clones_stand_still(
+        fn tree_is_a_sorted_map_and_clones_do_not_change(
             steps in proptest::collection::vec((key(), proptest::option::of(any::<u8>()), 0u8..10), 0..1500),
             from in key(),
         ) {
@@ -466,7 +470,7 @@ mod tests {
 
     /// The memory budget would leak if a removed row left anything in the sum.
     #[test]
-    fn account_returns_to_its_start_when_all_rows_are_gone() {
+    fn memory_count_returns_to_its_initial_value_when_emptied() {
         let mut tree = Tree::default();
         let keys: Vec<Vec<u8>> = (0..20_000u32)
             .map(|n| n.wrapping_mul(2_654_435_761).to_be_bytes().to_vec())

@@ -1,12 +1,13 @@
 //! Time: a monotonic clock for decisions, and a wall clock for timestamps.
 //!
-//! `now` measures leases, timeouts and ages. `wall_ms` is what users see as Last-Modified. No decision may depend on
-//! the wall clock, because it jumps. In a simulation both clocks are virtual: time stands still while any task can
-//! run, and then jumps to the next timer.
+//! `now` measures leases, timeouts and ages. `wall_ms` is what users see as Last-Modified. No
+//! decision may depend on the wall clock, because it can jump. In a simulation both clocks are
+//! virtual: time stands still while any task can run, and then jumps to the next timer.
 //!
 //! Always true:
-//! * `now` never goes back within a process or a simulation;
-//! * in a simulation `wall_ms` is a fixed date + virtual time + the offsets set through [`super::sim`];
+//! * `now` never goes backward within a process or a simulation;
+//! * in a simulation `wall_ms` is a fixed date + virtual time + the offsets set through
+//!   [`super::sim`];
 //! * a sleep never ends early.
 
 use std::future::Future;
@@ -33,7 +34,7 @@ const FOREVER: Duration = Duration::from_secs(30 * 365 * 86_400);
 pub struct Instant(u64);
 
 impl Instant {
-    /// Zero if this lies in the future.
+    /// Zero if this instant is in the future.
     pub fn elapsed(self) -> Duration {
         now() - self
     }
@@ -161,7 +162,7 @@ pub fn sleep_until(deadline: Instant) -> Sleep {
     sleep(deadline - now())
 }
 
-/// A future that is ready at the deadline wins.
+/// If the future is ready exactly at the deadline, its result wins.
 pub fn timeout<F: Future>(duration: Duration, future: F) -> Timeout<F> {
     let duration = duration.min(FOREVER);
     #[allow(
@@ -192,7 +193,7 @@ pub fn timeout_at<F: Future>(deadline: Instant, future: F) -> Timeout<F> {
 pub struct Elapsed;
 
 pin_project! {
-    /// What [`sleep`] returns.
+    /// The future returned by [`sleep`].
     #[must_use = "a sleep does nothing unless awaited"]
     #[derive(Debug)]
     pub struct Sleep {
@@ -222,7 +223,7 @@ impl Future for Sleep {
 }
 
 pin_project! {
-    /// What [`timeout`] returns.
+    /// The future returned by [`timeout`].
     #[must_use = "a timeout does nothing unless awaited"]
     #[derive(Debug)]
     pub struct Timeout<F> {
@@ -262,7 +263,7 @@ mod tests {
     use crate::env::runtime::EnvRuntime;
 
     #[test]
-    fn real_sleeps_and_timeouts_take_their_time() {
+    fn real_sleeps_and_timeouts_do_not_end_early() {
         EnvRuntime::run(async {
             let start = now();
             sleep(Duration::from_millis(3)).await;
@@ -294,7 +295,7 @@ mod tests {
 
     /// Timestamps have the right unit and epoch.
     #[test]
-    fn the_wall_clock_shows_this_century() {
+    fn wall_clock_is_in_milliseconds_since_1970() {
         let year_2024 = 1_704_067_200_000;
         assert!((year_2024..year_2024 * 3).contains(&wall_ms()));
     }

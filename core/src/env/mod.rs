@@ -1,11 +1,13 @@
 //! The outside world: clock, disk, network, randomness and tasks, each with a real and a simulated version.
 //!
-//! The rest of the core, and the gateway below `ops`, reaches them only through this module (clippy's
-//! `disallowed_methods` checks it). So a simulation of this code runs the same for the same seed.
+//! The rest of the core, and the gateway below `ops`, access them only through this module
+//! (enforced by clippy's `disallowed_methods`). A simulation of this code is therefore
+//! deterministic for a given seed.
 //!
-//! Clock, tasks and randomness are *ambient*: free functions that ask a thread-local whether a simulation runs on
-//! this thread ([why](../../../docs/decisions/ambient-runtime.md)). Disk and network are *handles*, because every
-//! simulated node has its own.
+//! Clock, tasks and randomness are *ambient*: free functions that check a thread-local to see
+//! whether a simulation is running on this thread
+//! ([why](../../../docs/decisions/ambient-runtime.md)). Disk and network are *handles*, because
+//! every simulated node has its own.
 
 pub mod clock;
 pub mod disk;

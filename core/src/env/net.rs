@@ -2,27 +2,27 @@
 //!
 //! ```text
 //!   a vote   ── Urgent ─┐
-//!   an entry ── Log ────┼──> the peer's `receive`     none waits behind another lane's bytes
+//!   an entry ── Log ────┼──> the peer's `receive`     no traffic class blocks another
 //!   a frame  ── Bulk ───┘
 //! ```
 //! Always true:
-//! * messages are encoded, so that a simulated network can delay, reorder, duplicate and drop them without knowing
-//!   their content;
-//! * a message arrives whole or not at all. Nothing else is guaranteed: a sender that needs a reply waits for it with
-//!   a timeout;
-//! * what waits to be sent is bounded. A sender that finds its lane full waits for room, or gives up.
+//! * messages are encoded, so that a simulated network can delay, reorder, duplicate and drop them
+//!   without knowing their content;
+//! * a message arrives complete or not at all. Nothing else is guaranteed: a sender that needs a
+//!   reply waits for it with a timeout;
+//! * send queues are bounded. A sender whose queue is full waits for capacity or gives up.
 //!
 //! Elsewhere: the real network (the crate `minikv-net`), the simulated one (`sim::net`).
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-/// Messages of one lane wait for each other, and never for those of another lane.
+/// A traffic class. Messages queue only behind messages of the same class.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Lane {
     /// Votes, heartbeats, boots.
     Urgent,
-    /// Entries and questions.
+    /// Log entries and RPCs.
     Log,
     /// Frames, payloads, pieces of snapshots.
     Bulk,
@@ -32,13 +32,13 @@ impl Lane {
     pub const ALL: [Lane; 3] = [Lane::Urgent, Lane::Log, Lane::Bulk];
 }
 
-/// What a node knows of a peer.
+/// A peer's address and identity, as known to this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KnownPeer {
     pub node: u64,
     /// HOST:PORT, where HOST is a name, an IPv4 address or an [IPv6] address. A name is resolved at each connect.
     pub address: String,
-    /// SHA-256 of its public key. Empty: not known.
+    /// SHA-256 of its public key; empty if unknown.
     pub key: Bytes,
 }
 
@@ -47,7 +47,7 @@ pub trait Net: Send + Sync + 'static {
     /// An error means that the message was not sent. `Ok` does not mean that it arrives.
     fn send(&self, to: u64, lane: Lane, message: Bytes) -> Result<(), NotSent>;
 
-    /// Resolves when this lane may have room again.
+    /// Resolves when this traffic class's queue may have capacity again.
     fn room(&self, _to: u64, _lane: Lane) -> BoxFuture<'static, ()> {
         Box::pin(futures::future::ready(()))
     }
@@ -55,8 +55,8 @@ pub trait Net: Send + Sync + 'static {
     /// The next message, with its sender.
     fn receive(&self) -> BoxFuture<'_, (u64, Bytes)>;
 
-    /// Replaces what was known of all peers. Whoever was known and is missing now was removed from the cluster, until it is named
-    /// again.
+    /// Replaces the list of known peers. A previously known peer that is missing from the list
+    /// counts as removed from the cluster until it is listed again.
     fn know(&self, _peers: Vec<KnownPeer>) {}
 }
 
@@ -64,10 +64,10 @@ pub trait Net: Send + Sync + 'static {
 pub enum NotSent {
     #[error("not connected")]
     NotConnected,
-    /// [`Net::room`] tells when to try again.
-    #[error("too much waits to be sent")]
+    /// [`Net::room`] signals when to retry.
+    #[error("the send queue is full")]
     Full,
-    #[error("the message is longer than any may be")]
+    #[error("the message exceeds the maximum size")]
     TooLong,
 }
 

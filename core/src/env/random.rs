@@ -10,21 +10,21 @@ use rand::{SeedableRng, TryRng};
 
 use super::sim;
 
-/// Fills `buf` with random bytes fit for keys and nonces.
+/// Fills `buf` with random bytes suitable for keys and nonces.
 ///
 /// # Panics
-/// If the operating system returns no randomness. Keys could be guessed then.
+/// If the operating system provides no randomness, because keys would then be guessable.
 pub fn fill(buf: &mut [u8]) {
     if sim::active() {
         return sim::random(|rng| rand::Rng::fill_bytes(rng, buf));
     }
     #[allow(
         clippy::disallowed_methods,
-        reason = "the one place that asks the operating system"
+        reason = "the one place that gets randomness from the operating system"
     )]
     let filled = getrandom::fill(buf);
     if let Err(error) = filled {
-        panic!("the operating system gave no randomness: {error}");
+        panic!("could not get random bytes from the operating system: {error}");
     }
 }
 
@@ -58,7 +58,7 @@ pub fn generator() -> Generator {
     }
     #[allow(
         clippy::disallowed_methods,
-        reason = "the one place that asks for the thread's generator"
+        reason = "the one place that uses the thread's generator"
     )]
     Generator(Kind::Thread(rand::rng()))
 }

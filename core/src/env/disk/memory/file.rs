@@ -1,6 +1,6 @@
-//! One file in memory: the pages that were written, over zeros or over a file of another disk.
+//! One in-memory file: the written pages, layered over zeros or over a file on another disk.
 //!
-//! Always true: the other disk is only read.
+//! Always true: the other disk is never written to.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,7 +21,7 @@ pub(super) struct MemoryFile(RwLock<Content>);
 
 #[derive(Default)]
 struct Content {
-    /// By the offset of their first byte. Behind `len` they hold zeros.
+    /// Keyed by the offset of their first byte. Bytes past `len` are zero.
     pages: BTreeMap<u64, Vec<u8>>,
     original: Option<Original>,
     len: u64,
@@ -31,9 +31,9 @@ struct Content {
 struct Original {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// `None` until somebody opens it.
+    /// `None` until it is opened.
     file: Option<Arc<dyn File>>,
-    /// Bytes of it that were not cut off.
+    /// Its length, minus any part removed by truncation.
     len: u64,
 }
 
@@ -52,7 +52,7 @@ impl MemoryFile {
         }))
     }
 
-    /// Must come before reads and writes.
+    /// Must be called before reads and writes.
     pub fn open(&self) -> io::Result<()> {
         if let Some(original) = &mut self.0.write().original
             && original.file.is_none()
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_reads_as_it_was_written_and_its_original_stays_as_it_is() {
+    fn file_reads_back_writes_and_leaves_its_original_unchanged() {
         let (dir, path) = (Path::new("/data"), Path::new("/data/file"));
         for seed in 0..50 {
             let mut random = SmallRng::seed_from_u64(seed);

@@ -1,8 +1,10 @@
-//! A file system in memory, for a node that keeps nothing: a gateway, or one that reads a data directory without changing it.
+//! An in-memory file system for a node that persists nothing: a gateway, or a node that reads a
+//! data directory without changing it.
 //!
-//! It behaves like Linux where the core can see it. What was reserved and never written takes no memory.
+//! It behaves like Linux as far as the core can observe. Space that is allocated but never written
+//! takes no memory.
 //!
-//! Always true: everything is gone with the last handle.
+//! Always true: all data is discarded when the last handle is dropped.
 
 mod file;
 
@@ -18,7 +20,7 @@ use parking_lot::Mutex;
 use super::{DirEntry, DirLock, Disk, File, Open, Space};
 use file::MemoryFile;
 
-/// A log needs room before it is opened. Nothing fills this one.
+/// A log needs free space in order to open. This capacity is never used up.
 const CAPACITY: u64 = 64 << 30;
 
 #[derive(Clone, Default)]
@@ -50,7 +52,8 @@ fn parent_exists(nodes: &BTreeMap<PathBuf, Node>, path: &Path) -> io::Result<()>
 }
 
 impl MemoryDisk {
-    /// Begins with all that a directory of another disk holds. Only what is changed takes memory; the other disk is never written to.
+    /// Starts with the contents of a directory on another disk. Only changes take memory; the other
+    /// disk is never written to.
     pub fn over(other: Arc<dyn Disk>, dir: &Path) -> io::Result<MemoryDisk> {
         let disk = MemoryDisk::default();
         disk.create_dir_all(dir)?;
@@ -180,9 +183,9 @@ mod tests {
 
     use super::*;
 
-    /// Segments of the log are reserved in advance. A gateway must not pay for them.
+    /// Log segments are preallocated. That must not cost a gateway any memory.
     #[test]
-    fn reserved_room_reads_as_zeros_and_takes_no_memory() {
+    fn allocated_space_reads_as_zeros_and_takes_no_memory() {
         let disk = MemoryDisk::default();
         disk.create_dir_all(Path::new("/data/log")).unwrap();
         let path = Path::new("/data/log/1");
@@ -199,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn names_behave_like_those_of_a_disk() {
+    fn directory_operations_behave_like_a_real_disk() {
         let disk = MemoryDisk::default();
         let (dir, file) = (Path::new("/data/a"), Path::new("/data/a/file"));
         let kind = |result: io::Result<()>| result.unwrap_err().kind();

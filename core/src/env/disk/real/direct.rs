@@ -6,9 +6,9 @@
 //!   write:                   | tail, new bytes | new bytes, zeros |     so the tail is written again
 //! ```
 //! Always true:
-//! * the tail is written again with the same bytes, so that a torn write cannot change it;
-//! * there are zeros from the end of a write to the end of its block. So only appends can be written this way;
-//! * after the first write that the file system refuses, all writes go through the page cache.
+//! * the tail is rewritten with the same bytes, so a torn write cannot change it;
+//! * a write is padded with zeros to the end of its block, so only appends can be written this way;
+//! * once the file system rejects a direct write, all writes go through the page cache.
 
 #![allow(
     clippy::disallowed_methods,
@@ -25,14 +25,14 @@ use bytes::Bytes;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
-/// Alignment of direct writes, in the file and in memory. Known devices need no more.
+/// Alignment of direct writes, in the file and in memory. No known device needs more.
 const BLOCK: usize = 4096;
 /// The longest write.
 const BUFFER: usize = 2 << 20;
 
 pub(super) enum Appended {
     Done,
-    /// The file system refuses direct writes. Write all parts again in the ordinary way.
+    /// The file system rejects direct writes. Repeat the whole write through the page cache.
     Unsupported,
 }
 
@@ -43,12 +43,13 @@ pub(super) struct Direct {
     len: u64,
     /// One block longer than `BUFFER`, so that it has an aligned part of that length. Empty until the first write.
     memory: Vec<u8>,
-    /// Where the last append ended. The buffer begins with the block of this position, up to it.
+    /// The position at which the last append ended. The buffer starts with that position's partial
+    /// block.
     tail: Option<u64>,
 }
 
 impl Direct {
-    /// `None`: the file system has no direct writes.
+    /// Returns `None` if the file system does not support direct writes.
     pub(super) fn open(file: &fs::File) -> Option<Direct> {
         let len = file.metadata().ok()?.len();
         let again = reopen(file, fs::OpenOptions::new().write(true))?;
@@ -60,7 +61,8 @@ impl Direct {
         })
     }
 
-    /// Writes all parts one after the other, from `at` on. `cached`: the same file, for reads through the page cache.
+    /// Writes all parts consecutively, starting at `at`. `cached` is the same file, for reads
+    /// through the page cache.
     pub(super) fn append(
         &mut self,
         cached: &fs::File,
@@ -81,7 +83,8 @@ impl Direct {
         };
         let mut filled = (at % BLOCK as u64) as usize;
         let mut to = at - filled as u64;
-        // After a failed write the buffer's beginning is not known: `tail` is set again only at the end.
+        // After a failed write the start of the buffer is unknown, so `tail` is set again only on
+        // success.
         if self.tail.take() != Some(at) {
             cached.read_exact_at(&mut buffer[..filled], to)?;
         }
@@ -114,17 +117,19 @@ impl Direct {
     }
 }
 
-/// Opens the same file for direct I/O. `None`: the file system does not support it.
+/// Reopens the file for direct I/O. Returns `None` if the file system does not support it.
 fn reopen(file: &fs::File, options: &mut fs::OpenOptions) -> Option<fs::File> {
-    // By descriptor, because the file may have another name by now.
+    // Reopen by descriptor, because the file may have been renamed.
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     let options = options.custom_flags(OFlags::DIRECT.bits() as i32);
     options.open(path).ok()
 }
 
-/// Reads up to `buf.len()` bytes from the device. `None`: the file system refuses direct reads.
+/// Reads up to `buf.len()` bytes from the device. Returns `None` if the file system rejects direct
+/// reads.
 pub(super) fn read(file: &fs::File, buf: &mut [u8], at: u64) -> io::Result<Option<usize>> {
-    // For one read only: opening costs far less than waiting for the device, and no second descriptor stays open.
+    // Opened for this read only: opening costs far less than waiting for the device, and no second
+    // descriptor stays open.
     let Some(direct) = reopen(file, fs::OpenOptions::new().read(true)) else {
         return Ok(None);
     };

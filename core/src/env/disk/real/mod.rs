@@ -3,11 +3,13 @@
 //! Writes, fsyncs and allocation block the calling thread inside `poll`, so they belong on env threads.
 //!
 //! Always true:
-//! * a write returns `Ok` only when every byte was taken, whatever the number of system calls;
-//! * `sync_data` calls fdatasync once. After an error the kernel marks the pages as clean, and a second call would
-//!   succeed without writing them;
-//! * descriptors are closed on exec, so that no child process keeps our lock;
-//! * only the owner can read a new file: the rows of group 0 have root credentials, master keys and the key of the cluster's CA.
+//! * a write returns `Ok` only when every byte has been written, however many system calls that
+//!   takes;
+//! * `sync_data` calls fdatasync once. After an error the kernel marks the pages as clean, and a
+//!   second call would succeed without writing them;
+//! * descriptors are closed on exec, so that no child process inherits the lock;
+//! * only the owner can read a new file, because the rows of group 0 contain root credentials,
+//!   master keys and the key of the cluster's CA.
 
 #![allow(
     clippy::disallowed_methods,
@@ -36,7 +38,7 @@ use rustix::io::{Errno, ReadWriteFlags};
 use self::direct::{Appended, Direct};
 use super::{DirEntry, DirLock, Disk, File, Open, Space};
 
-/// Linux refuses calls with more parts.
+/// Linux rejects calls with more parts.
 const IOV_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,14 +46,14 @@ pub struct RealDisk;
 
 struct RealFile {
     file: fs::File,
-    /// Whether the file system supports reads that do not wait. True until it refuses one.
+    /// Whether the file system supports nonblocking reads. True until it rejects one.
     nowait: AtomicBool,
     /// Set by `expect_appends`, if the file system has direct writes.
     direct: Mutex<Option<Direct>>,
 }
 
 struct RealLock {
-    /// The lock ends when the last copy of this descriptor is closed.
+    /// The lock is released when the last copy of this descriptor is closed.
     _file: fs::File,
 }
 
@@ -124,7 +126,7 @@ impl Disk for RealDisk {
 
     fn space(&self, dir: &Path) -> io::Result<Space> {
         let stat = rustix::fs::statvfs(dir)?;
-        // Not `f_bfree`, which includes room reserved for root.
+        // Not `f_bfree`, which includes space reserved for root.
         Ok(Space {
             capacity: stat.f_blocks * stat.f_frsize,
             free: stat.f_bavail * stat.f_frsize,
@@ -139,7 +141,7 @@ impl Disk for RealDisk {
         }
         let flags = rustix::fs::ioctl_getflags(&dir)?;
         if !flags.contains(IFlags::NOCOW) {
-            // btrfs refuses the flag together with the one for compression.
+            // btrfs rejects this flag in combination with the compression flag.
             rustix::fs::ioctl_setflags(&dir, (flags - IFlags::COMPRESSED) | IFlags::NOCOW)?;
         }
         Ok(())
@@ -155,12 +157,13 @@ impl Disk for RealDisk {
                 .truncate(false)
                 .open(path)?;
             rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-            // The last holder may have removed the file after it was opened here. Then the next process makes another one, and this
-            // lock would not keep it out.
+            // The previous holder may have removed the file after it was opened here. The next
+            // process would then create a new one, and this lock would not exclude it.
             let id = |file: &fs::Metadata| (file.dev(), file.ino());
             tries += 1;
             match fs::metadata(path) {
-                // Some network file systems number a file anew each time: there the first lock is as good as the last.
+                // Some network file systems report a different inode number each time. There,
+                // further retries would not help.
                 Ok(named) if id(&named) == id(&file.metadata()?) || tries == 100 => {
                     return Ok(Box::new(RealLock { _file: file }));
                 }
@@ -215,7 +218,7 @@ impl RealFile {
         Ok(())
     }
 
-    /// As glibc does if the file system cannot reserve room: room that was written to is taken.
+    /// Allocates space by writing zeros, as glibc does if the file system cannot preallocate.
     fn write_zeros(&self, from: u64, to: u64) -> io::Result<()> {
         let zeros = vec![0; 1 << 20];
         let mut at = from;
@@ -320,7 +323,7 @@ impl File for RealFile {
     }
 
     fn is_deleted(&self) -> bool {
-        // Not fstat: asking for the timestamps makes recent kernels update them at the next write.
+        // Not fstat: querying the timestamps makes recent kernels update them on the next write.
         let stat = rustix::fs::statx(&self.file, c"", AtFlags::EMPTY_PATH, StatxFlags::NLINK);
         stat.is_ok_and(|stat| stat.stx_mask & StatxFlags::NLINK.bits() != 0 && stat.stx_nlink == 0)
     }
@@ -350,9 +353,9 @@ mod tests {
             .unwrap()
     }
 
-    /// A batch has many more parts than one system call takes, some of them empty.
+    /// A batch has far more parts than one system call accepts, some of them empty.
     #[test]
-    fn a_write_of_many_parts_is_read_back_whole() {
+    fn write_of_many_parts_reads_back_intact() {
         let dir = tempfile::tempdir().unwrap();
         let file = new_file(&dir, "f");
         let parts: Vec<Bytes> = (0..3000_usize)
@@ -370,7 +373,8 @@ mod tests {
             "only the end of the file makes a read short"
         );
         assert_eq!(back[..whole.len()], whole);
-        // What was just written is cached; a file system without RWF_NOWAIT says `None`, and that is fine too.
+        // The data just written is cached. A file system without RWF_NOWAIT returns `None`, which
+        // is also fine.
         let mut cached = vec![1; whole.len() + 100];
         if let Some(read) = file.try_read_at(&mut cached, 5) {
             assert_eq!(read.unwrap(), whole.len());
@@ -379,9 +383,10 @@ mod tests {
         assert_eq!(file.read_at(&mut back, 1 << 40).unwrap(), 0);
     }
 
-    /// Direct writes take whole blocks. The file must have the bytes that were given, wherever a write begins.
+    /// Direct writes cover whole blocks. The file must contain the given bytes wherever a write
+    /// starts.
     #[test]
-    fn appends_are_read_back_whole_however_long_each_is() {
+    fn appends_of_any_length_read_back_intact() {
         let dir = tempfile::tempdir().unwrap();
         let file = new_file(&dir, "f");
         file.allocate(16 << 20).unwrap();
@@ -420,7 +425,7 @@ mod tests {
             16 << 20,
             "appends never lengthen a file"
         );
-        // Behind the end of the file there is no room for a direct write: the page cache takes it.
+        // A direct write cannot extend the file, so this one goes through the page cache.
         let rest = vec![7; (16 << 20) - whole.len()];
         block_on(file.write_at(&[rest.clone().into()], whole.len() as u64)).unwrap();
         block_on(file.write_at(&[Bytes::from_static(b"longer")], 16 << 20)).unwrap();
@@ -444,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_file_knows_that_it_was_deleted() {
+    fn open_file_detects_its_deletion() {
         let dir = tempfile::tempdir().unwrap();
         let file = new_file(&dir, "f");
         assert!(!file.is_deleted());
@@ -453,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn allocated_room_reads_as_zeros_and_never_shortens() {
+    fn allocation_reads_as_zeros_and_never_shortens_a_file() {
         let dir = tempfile::tempdir().unwrap();
         let file = new_file(&dir, "f");
         block_on(file.write_at(&[Bytes::from_static(b"abc")], 0)).unwrap();
@@ -468,9 +473,9 @@ mod tests {
         assert_eq!(file.read_at(&mut back, 0).unwrap(), 2);
     }
 
-    /// If the file system cannot reserve room, zeros are written instead.
+    /// If the file system cannot preallocate, zeros are written instead.
     #[test]
-    fn room_made_by_writing_keeps_what_was_there() {
+    fn allocating_by_writing_zeros_keeps_existing_data() {
         let dir = tempfile::tempdir().unwrap();
         let file = fs::File::create_new(dir.path().join("f")).unwrap();
         let file = RealFile::new(file);
@@ -480,9 +485,9 @@ mod tests {
         assert_eq!(fs::read(dir.path().join("f")).unwrap()[..4], *b"abc\0");
     }
 
-    /// Recovery searches behind a torn tail, through room that was only reserved.
+    /// Recovery searches past a torn tail, through space that was only preallocated.
     #[test]
-    fn the_next_data_is_found_behind_reserved_room() {
+    fn next_data_is_found_past_preallocated_space() {
         let dir = tempfile::tempdir().unwrap();
         let file = new_file(&dir, "f");
         file.allocate(64 << 20).unwrap();
@@ -498,7 +503,8 @@ mod tests {
         );
     }
 
-    /// Whoever may look into the data directory must not find root credentials and master keys there.
+    /// Users who can list the data directory must not be able to read root credentials and master
+    /// keys.
     #[test]
     fn only_its_owner_can_read_a_new_file() {
         let dir = tempfile::tempdir().unwrap();
@@ -568,7 +574,7 @@ mod tests {
 
     /// Two servers on one directory would destroy it.
     #[test]
-    fn a_lock_is_refused_to_a_second_holder() {
+    fn second_lock_attempt_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lock");
         let held = RealDisk.lock(&path).unwrap();
@@ -580,9 +586,9 @@ mod tests {
         RealDisk.lock(&path).unwrap();
     }
 
-    /// A refused start removes its lock file while others try to get it.
+    /// A failed start removes its lock file while other processes are trying to acquire it.
     #[test]
-    fn a_lock_has_one_holder_even_if_holders_remove_the_file() {
+    fn lock_has_one_holder_even_if_holders_remove_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lock");
         let held = AtomicBool::new(false);
@@ -622,7 +628,7 @@ mod tests {
 
     /// A bug in a reader must not be able to change sealed segments.
     #[test]
-    fn a_file_opened_for_reading_refuses_writes() {
+    fn file_opened_for_reading_rejects_writes() {
         let dir = tempfile::tempdir().unwrap();
         drop(new_file(&dir, "f"));
         let file = RealDisk.open(&dir.path().join("f"), Open::Read).unwrap();

@@ -1,7 +1,8 @@
-//! What a crash leaves: after a process kill everything written, after a power cut what had reached the device.
+//! The disk state after a crash: everything written after a process kill, but only data that
+//! reached the device after a power cut.
 //!
-//! Changes that no sync made durable are a list: pages as they were after each write, lengths, and changes of names.
-//! A power cut keeps any part of it. A [`Choice`] says which.
+//! Unsynced changes form a list: each page as it was after each write, file lengths, and directory
+//! changes. A power cut keeps any subset of it, selected by a [`Choice`].
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub enum Unsynced {
         path: PathBuf,
         len: u64,
     },
-    /// A description of a created, renamed or removed name.
+    /// A description of a created, renamed or removed directory entry.
     Names(String),
 }
 
@@ -46,7 +47,7 @@ pub enum Fate {
 pub enum Choice {
     None,
     All,
-    /// The first so many.
+    /// The first n changes.
     Prefix(usize),
     /// All but this one.
     AllBut(usize),
@@ -88,7 +89,8 @@ impl Choice {
             }
             Choice::Random(seed) => {
                 let mut rng = SmallRng::seed_from_u64(*seed);
-                // Some cuts keep nearly all changes, some nearly none: they find different bugs.
+                // Some cuts keep nearly all changes and some nearly none, which finds different
+                // bugs.
                 let (keep, tear) = (rng.next_u32() % 101, rng.next_u32() % 31);
                 let mut fate = || {
                     if rng.next_u32() % 100 < tear {
@@ -149,7 +151,8 @@ impl State {
             .collect()
     }
 
-    /// The process is gone and the machine runs on: cache and pending changes stay, handles and locks do not.
+    /// The process dies but the machine keeps running: the cache and pending changes survive,
+    /// handles and locks do not.
     pub(super) fn after_kill(&self) -> State {
         let mut after = self.clone();
         after.open.clear();
@@ -158,7 +161,7 @@ impl State {
         after
     }
 
-    /// Only what had reached the device is left.
+    /// Only data that had reached the device survives.
     pub(super) fn after_power_cut(&self, choice: &Choice) -> State {
         let mut after = self.clone();
         after.open.clear();

@@ -1,7 +1,7 @@
 //! A hash of everything that can be read from a disk, now or after any crash.
 //!
-//! Always true: names, lengths, reserved room, contents and pending changes count. Inode numbers, open handles and
-//! planned faults do not.
+//! Always true: the hash covers names, lengths, allocated space, contents and pending changes, but
+//! not inode numbers, open handles or planned faults.
 
 use std::hash::{Hash, Hasher};
 

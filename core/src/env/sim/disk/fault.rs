@@ -13,7 +13,7 @@ use rustix::io::Errno;
 /// Kinds of numbered operations.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum OpKind {
-    /// Of a file.
+    /// Creation of a file.
     Create,
     /// One operation for each directory.
     MakeDir,
@@ -50,25 +50,26 @@ pub enum Fault {
     Eio,
     /// The operation fails with ENOSPC and does nothing. For a sync see `Eio`.
     Enospc,
-    /// Only so many bytes are written, and the write fails with ENOSPC.
+    /// Only this many bytes are written, and the write fails with ENOSPC.
     Partial(u64),
     /// The operation returns `Ok` and does nothing, as a lying device would. Not for reads.
     Lost,
-    /// One bit is wrong: byte within the read or written bytes, and bit.
+    /// Flips one bit, given by the byte offset within the read or write and the bit number.
     FlipBit(u64, u8),
-    /// Bytes are read from or written to another position, this far away.
+    /// The read or write goes to a position shifted by this many bytes.
     Misdirect(i64),
     /// The operation takes this long. Only in a simulation, and only for operations that are futures.
     Delay(Duration),
-    /// The operation does not end before `release_hangs`. Only for operations that are futures.
+    /// The operation blocks until `release_hangs`. Only for operations that are futures.
     Hang,
 }
 
-/// The shortest and the longest duration of operations. Only in a simulation, which has a virtual clock.
+/// The minimum and maximum duration of operations. Applies only in a simulation, which has a
+/// virtual clock.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Latency {
     pub write: (Duration, Duration),
-    /// Of files and directories.
+    /// For files and directories.
     pub sync: (Duration, Duration),
 }
 
@@ -79,7 +80,7 @@ pub(super) struct Plan {
     next: Vec<(OpKind, Option<String>, Fault)>,
     rates: Vec<(OpKind, u32, Fault)>,
     pub(super) latency: Latency,
-    /// 0: writes take their latency only.
+    /// If 0, writes take only their latency.
     pub(super) bytes_per_second: u32,
 }
 

@@ -1,6 +1,6 @@
 //! A simulated disk in memory, with crashes and faults.
 //!
-//! Every operation that changes something has a number, so that a test can crash at operation 17, or fail it with
+//! Every mutating operation has a number, so that a test can crash at operation 17 or fail it with
 //! EIO. Between two operations the disk can be copied as a crash would leave it:
 //!
 //! ```text
@@ -8,22 +8,22 @@
 //!   ... work on disk.env() ...
 //!   for cut in disk.power_cuts() {
 //!       let after = disk.after_power_cut(&cut);
-//!       ... recover on after.env(), and see what is there ...
+//!       ... recover on after.env(), and check the contents ...
 //!   }
 //! ```
-//! `record_states(true)` keeps the state before each operation. So one run of a workload gives all its crash states:
-//! `state_before(n)` as after a process kill, and from there `after_power_cut`.
+//! `record_states(true)` keeps the state before each operation, so one run of a workload yields all
+//! its crash states: `state_before(n)` for a process kill, and from there `after_power_cut`.
 //!
 //! Only delays need a running simulation.
 //!
 //! Always true:
-//! * after the crash point an operation changes nothing and returns an error, or never returns after
-//!   `hang_after_crash`;
+//! * after the crash point an operation changes nothing and returns an error, or never returns if
+//!   `hang_after_crash` is set;
 //! * copies are independent: a write to one does not change another;
 //! * the same seed and the same calls give the same results.
 //!
-//! Elsewhere: the operations themselves (`ops`), their effect (`state`), what is durable (`sync`), what a crash keeps
-//! (`crash`), which faults there are (`fault`).
+//! Elsewhere: the operations themselves (`ops`), their effect (`state`), durability (`sync`), what
+//! a crash keeps (`crash`), the kinds of faults (`fault`).
 
 mod crash;
 mod digest;
@@ -70,7 +70,7 @@ pub struct SimDisk {
 struct Shared {
     inner: Mutex<Inner>,
     hook: Mutex<Option<Hook>>,
-    /// A crash has come, or hanging operations were released.
+    /// Notified when the disk crashes or hanging operations are released.
     changed: Notify,
 }
 
@@ -87,12 +87,12 @@ struct Inner {
     history: Vec<Op>,
     /// The state before each operation, if recorded.
     recorded: Option<BTreeMap<u64, State>>,
-    /// The crash comes at this operation. If it is a write, so many of its pages are written before.
+    /// The operation at which to crash and, for a write, the number of pages written first.
     crash_at: Option<(u64, usize)>,
     crashed: bool,
     hang_after_crash: bool,
     cold: bool,
-    /// How often hanging operations were released.
+    /// The number of times that hanging operations were released.
     releases: u64,
 }
 
@@ -163,18 +163,20 @@ impl SimDisk {
         self.shared.inner.lock().state.capacity = capacity;
     }
 
-    /// Sets the duration of writes and syncs in a simulation; 0 by default. A long simulation needs some, because the
-    /// executor takes 100,000 polls without passing time for an endless loop.
+    /// Sets the duration of writes and syncs in a simulation; 0 by default. A long simulation needs
+    /// some latency, because the executor treats 100,000 polls without time passing as an infinite
+    /// loop.
     pub fn set_latency(&self, latency: Latency) {
         self.shared.inner.lock().plan.latency = latency;
     }
 
-    /// Writes take this long besides their latency: so many bytes a second on each file. 0, as by default: no time at all.
+    /// Limits writes to this many bytes per second on each file, in addition to their latency. The
+    /// default, 0, means no limit.
     pub fn set_write_rate(&self, bytes_per_second: u32) {
         self.shared.inner.lock().plan.bytes_per_second = bytes_per_second;
     }
 
-    /// Whether reads get numbers, too.
+    /// Sets whether reads are numbered too.
     pub fn count_reads(&self, count: bool) {
         self.shared.inner.lock().count_reads = count;
     }
@@ -245,7 +247,8 @@ impl SimDisk {
             .next(kind, Some(part.into()), fault);
     }
 
-    /// `fault` happens at so many of a million operations of this kind, chosen by the seed.
+    /// `fault` happens at `per_million` of every million operations of this kind, chosen by the
+    /// seed.
     pub fn fail_rate(&self, kind: OpKind, per_million: u32, fault: Fault) {
         self.shared.inner.lock().plan.rate(kind, per_million, fault);
     }
@@ -255,7 +258,7 @@ impl SimDisk {
         self.shared.inner.lock().plan.clear();
     }
 
-    /// Ends the waiting of operations that hang.
+    /// Lets hanging operations continue.
     pub fn release_hangs(&self) {
         self.shared.inner.lock().releases += 1;
         self.shared.changed.notify_waiters();
@@ -266,7 +269,7 @@ impl SimDisk {
         self.shared.inner.lock().crash_at = Some((op, 0));
     }
 
-    /// As `crash_at`, but if the operation is a write, its first `pages` pages are written.
+    /// Like `crash_at`, but if the operation is a write, its first `pages` pages are written.
     pub fn crash_within(&self, op: u64, pages: usize) {
         self.shared.inner.lock().crash_at = Some((op, pages));
     }
@@ -276,8 +279,8 @@ impl SimDisk {
         self.shared.changed.notify_waiters();
     }
 
-    /// After a crash, operations wait for ever instead of failing, because a dead process gets no errors. Drop their
-    /// futures with `Scope::kill`.
+    /// After a crash, operations hang forever instead of failing, because a dead process gets no
+    /// errors. Drop their futures with `Scope::kill`.
     pub fn hang_after_crash(&self) {
         self.shared.inner.lock().hang_after_crash = true;
     }
@@ -290,7 +293,7 @@ impl SimDisk {
         self.wait_until(|inner| inner.crashed).await;
     }
 
-    /// Runs `future` until it is done or the crash comes.
+    /// Runs `future` until it completes or the disk crashes.
     pub async fn until_crash<F: Future>(&self, future: F) -> Result<F::Output, Crashed> {
         let (future, crash) = (std::pin::pin!(future), std::pin::pin!(self.wait_crashed()));
         match futures::future::select(future, crash).await {
@@ -327,13 +330,13 @@ impl SimDisk {
         Some(inner.successor(state))
     }
 
-    /// The disk after a process kill: everything written is there, but is not durable yet.
+    /// The disk after a process kill: everything written is readable but not yet durable.
     pub fn after_kill(&self) -> SimDisk {
         let inner = self.shared.inner.lock();
         inner.successor(inner.state.after_kill())
     }
 
-    /// Changes that are not durable, in their order.
+    /// The changes that are not durable, oldest first.
     pub fn power_cut_choices(&self) -> Vec<Unsynced> {
         self.shared.inner.lock().state.unsynced()
     }
@@ -350,7 +353,8 @@ impl SimDisk {
         inner.successor(inner.state.after_power_cut(choice))
     }
 
-    /// The page cache drops clean pages: bytes that a failed sync lost cannot be read any more.
+    /// Drops clean pages from the page cache, so that bytes lost by a failed sync can no longer be
+    /// read.
     pub fn drop_caches(&self) {
         self.shared.inner.lock().state.drop_caches();
     }

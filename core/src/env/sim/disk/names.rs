@@ -1,6 +1,6 @@
-//! Directories of a simulated disk: names and their files.
+//! The directories of a simulated disk.
 //!
-//! Always true: a power cut keeps a created, renamed or removed name as a whole or not at all.
+//! Always true: creating, renaming or removing a directory entry is atomic across a power cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use rustix::io::Errno;
 
-/// The file or directory of a name.
+/// The file or directory that a name refers to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Node {
     Dir(u64),
@@ -24,11 +24,11 @@ pub(super) const ROOT: u64 = 0;
 #[derive(Clone, Default)]
 pub(super) struct Tree {
     dirs: BTreeMap<u64, Arc<BTreeMap<OsString, Node>>>,
-    /// Until a name changes. Each write asks for it, to know how full the disk is.
+    /// Cached until an entry changes. Every write needs it to compute disk usage.
     reachable: OnceLock<Arc<BTreeSet<Node>>>,
 }
 
-/// A name in a directory, with its file or directory.
+/// A directory entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Place {
     pub(super) dir: u64,
@@ -36,7 +36,7 @@ pub(super) struct Place {
     pub(super) node: Node,
 }
 
-/// One change of names.
+/// One change to directory entries.
 #[derive(Clone, Debug)]
 pub(super) struct Change {
     /// Removed if it still has this node.
@@ -130,7 +130,7 @@ impl Tree {
         }
     }
 
-    /// The directory a path lies in, and its last name.
+    /// A path's parent directory and its last component.
     pub(super) fn resolve_parent<'p>(&self, path: &'p Path) -> io::Result<(u64, &'p OsStr)> {
         let mut names = names(path)?;
         let last = names.pop().ok_or(Errno::INVAL)?;
@@ -164,7 +164,7 @@ impl Tree {
         })
     }
 
-    /// Visits every file and directory with a path, in the order of names.
+    /// Visits every reachable file and directory, sorted by name.
     pub(super) fn walk_all(&self, visit: &mut dyn FnMut(&Path, Node)) {
         self.walk(ROOT, Path::new("/"), visit);
     }
@@ -189,7 +189,7 @@ impl Tree {
         }
     }
 
-    /// Removes directories that are not among these, which include all with a path.
+    /// Removes directories that are not in `nodes`, which must include every reachable one.
     pub(super) fn keep(&mut self, nodes: &BTreeSet<Node>) {
         self.dirs.retain(|dir, _| nodes.contains(&Node::Dir(*dir)));
     }

@@ -28,14 +28,15 @@ use crate::env::{clock, sim};
 struct Begun {
     fault: Option<Fault>,
     delay: Duration,
-    /// The crash comes within this write, after so many pages.
+    /// The disk crashes during this write, after this many pages.
     crash_after: Option<usize>,
-    /// Earlier changes lie before this mark.
+    /// Earlier changes precede this mark.
     mark: u64,
 }
 
 impl Inner {
-    /// Gives an operation its number, or crashes. Also returns after how many pages of a write the crash comes.
+    /// Numbers an operation, or crashes. For a crash during a write, also returns the number of
+    /// pages written first.
     fn number(&mut self, mut op: Op) -> Result<(Op, Option<usize>), Crashed> {
         op.number = self.count;
         let mut crash_after = None;
@@ -143,7 +144,7 @@ impl SimDisk {
             Some(Fault::Enospc) => Err(Errno::NOSPC.into()),
             Some(Fault::Lost) => Ok(()),
             None => apply(&mut self.shared.inner.lock().state),
-            Some(fault) => panic!("{fault:?} does not fit {kind:?} on {}", path.display()),
+            Some(fault) => panic!("{fault:?} does not apply to {kind:?} on {}", path.display()),
         }
     }
 
@@ -240,7 +241,7 @@ impl Disk for SimDisk {
                     state.sync_names(number, begun.mark);
                     Ok(())
                 }
-                Some(fault) => panic!("{fault:?} does not fit a sync of {}", dir.display()),
+                Some(fault) => panic!("{fault:?} does not apply to a sync of {}", dir.display()),
             }
         }
         .boxed()
@@ -366,7 +367,7 @@ impl File for SimFile {
             Some(fault @ (Fault::Eio | Fault::Enospc)) => return Err(fault.errno().into()),
             Some(Fault::Misdirect(by)) => at.saturating_add_signed(by),
             None | Some(Fault::FlipBit(..)) => at,
-            Some(fault) => panic!("{fault:?} does not fit a read of {}", path.display()),
+            Some(fault) => panic!("{fault:?} does not apply to a read of {}", path.display()),
         };
         let read = self
             .disk
@@ -404,7 +405,7 @@ impl File for SimFile {
                 .await?;
             let parts = &self.blocks(parts, at)?;
             if let Some(pages) = begun.crash_after {
-                // After the crash nobody gets an error.
+                // After the crash, no process is left to receive an error.
                 let _ = self
                     .disk
                     .shared
@@ -455,7 +456,7 @@ impl File for SimFile {
                     state.sync(self.file, begun.mark);
                     Ok(())
                 }
-                Some(fault) => panic!("{fault:?} does not fit a sync of {}", path.display()),
+                Some(fault) => panic!("{fault:?} does not apply to a sync of {}", path.display()),
             }
         }
         .boxed()
@@ -474,7 +475,7 @@ impl File for SimFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        // The error of ftruncate.
+        // The error that ftruncate returns.
         self.check_writable().map_err(|_| Errno::INVAL)?;
         let path = self.disk.label(self.file)?;
         self.disk.change(

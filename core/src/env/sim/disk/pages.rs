@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 /// The unit of the page cache.
 pub(super) const PAGE: usize = 4096;
-/// A device writes a sector whole or not at all.
+/// A device writes a sector atomically.
 pub(super) const SECTOR: usize = 512;
 
 const PAGE_U64: u64 = PAGE as u64;
@@ -50,9 +50,9 @@ type Block = [Option<Arc<Page>>; BLOCK as usize];
 pub(super) struct Content {
     blocks: BTreeMap<u64, Arc<Block>>,
     len: u64,
-    /// Reserved pages from the start of the file on, written or not.
+    /// The number of preallocated pages from the start of the file, written or not.
     reserved: u64,
-    /// Pages that take room on the disk.
+    /// The number of pages that occupy disk space.
     used: u64,
 }
 
@@ -84,12 +84,12 @@ impl Content {
         self.page(number).map_or([0; PAGE], |page| page.bytes)
     }
 
-    /// Whether a write of this page needs room that is not reserved.
+    /// Whether writing this page needs space that is not preallocated.
     pub(super) fn needs_room(&self, number: u64) -> bool {
         number >= self.reserved && self.page(number).is_none()
     }
 
-    /// Sets a page, also behind the end of the file.
+    /// Sets a page, even past the end of the file.
     pub(super) fn put(&mut self, number: u64, page: Arc<Page>) {
         self.used += u64::from(self.needs_room(number));
         let block = self
@@ -99,7 +99,7 @@ impl Content {
         Arc::make_mut(block)[(number % BLOCK) as usize] = Some(page);
     }
 
-    /// Bytes behind a shorter length are lost. If the file grows again, they read as zeros.
+    /// Truncated bytes are lost. If the file grows again, they read as zeros.
     pub(super) fn set_len(&mut self, len: u64) {
         let shrinks = len < self.len;
         self.len = len;
@@ -108,7 +108,7 @@ impl Content {
         }
     }
 
-    /// Reserves room for so many pages, or frees it.
+    /// Sets the number of preallocated pages.
     pub(super) fn set_reserved(&mut self, reserved: u64) {
         if reserved != self.reserved {
             self.reserve(reserved);
@@ -121,7 +121,7 @@ impl Content {
         self.used = reserved + beyond as u64;
     }
 
-    /// Drops the bytes behind the end of the file.
+    /// Drops the bytes past the end of the file.
     pub(super) fn trim(&mut self) {
         let keep = pages(self.len);
         let reserved = self.reserved.min(keep);
@@ -151,7 +151,7 @@ impl Content {
         self.written().map(|(number, _)| number)
     }
 
-    /// The pages that were written, in order.
+    /// The written pages, in ascending order.
     pub(super) fn written(&self) -> impl Iterator<Item = (u64, &Arc<Page>)> {
         self.blocks.iter().flat_map(|(block, pages)| {
             let first = block * BLOCK;
