@@ -11,8 +11,8 @@ const _: () = assert!(
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // With huge pages the allocator's arenas take 82 MiB of memory idle, without 43, at the same CPU per operation. A
-    // kernel that does not know the call has none to switch off.
+    // With huge pages, the allocator's arenas use 82 MiB when idle; without them, 43 MiB, at the
+    // same CPU cost per operation. A kernel that lacks this call has no huge pages to disable.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     minikv::cli::main()
 }

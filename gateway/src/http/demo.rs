@@ -1,11 +1,14 @@
-//! The demo: `curl -X PUT localhost:8080/s3/mybucket/hello -d "hi"`, without a key and without making the bucket first.
+//! The demo: `curl -X PUT localhost:8080/s3/mybucket/hello -d "hi"`, without a key and without
+//! creating the bucket first.
 //!
-//! Requests run through `ops` like S3 requests, as a tenant of their own. Only the wire is simpler.
+//! Requests go through `ops` like S3 requests, under a dedicated tenant. Only the wire format is
+//! simpler.
 //!
 //! Always true:
 //! * the demo reaches only the buckets of its own tenant;
-//! * it exists only when every port listens on loopback (`config::check`), and answers only requests whose Host header
-//!   names this machine, so that web pages cannot reach it through a visitor's browser (DNS rebinding).
+//! * it exists only when every port listens on loopback (`config::check`), and serves only requests
+//!   whose Host header names this machine, so that web pages cannot reach it through a visitor's
+//!   browser (DNS rebinding).
 
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -41,7 +44,7 @@ use crate::tenancy::bucket::BucketRef;
 const FORM: &str = "application/x-www-form-urlencoded";
 
 const HELP: &str = "\
-the demo of minikv; try
+minikv demo; try
   curl -X PUT HOST/s3/mybucket/hello -d hi
   curl HOST/s3/mybucket/hello
   curl HOST/s3/mybucket/
@@ -55,7 +58,7 @@ pub struct Demo {
 }
 
 impl Demo {
-    /// Requests run as `who`, whoever sends them.
+    /// All requests run as `who`, regardless of the sender.
     pub fn new(ops: OpContext, who: Principal) -> Demo {
         let who = Caller::alone(who);
         Demo { ops, who }
@@ -69,7 +72,7 @@ pub async fn from_this_machine(request: Request, next: Next) -> Response {
         refusal(
             StatusCode::FORBIDDEN,
             "AccessDenied",
-            "the demo answers requests to localhost only",
+            "the demo only accepts requests to localhost",
         )
     }
 }
@@ -132,7 +135,7 @@ impl Demo {
         Ok(([(header::ETAG, format!("\"{}\"", stored.etag))], words).into_response())
     }
 
-    /// Makes the bucket if it does not exist.
+    /// Creates the bucket if it does not exist.
     async fn make_bucket(&self, bucket: &str) -> Result<(), OpError> {
         match ops::head_bucket(
             &self.ops,
@@ -150,7 +153,7 @@ impl Demo {
             ..CreateBucketCall::default()
         };
         match ops::create_bucket(&self.ops, &self.who, create).await {
-            // Another request has made it.
+            // Another request may have created it.
             Ok(_) | Err(OpError::BucketOwned { .. }) => Ok(()),
             Err(error) => Err(error),
         }
@@ -233,7 +236,7 @@ fn headers_of(head: &ObjectHead) -> HeaderMap {
             header::LAST_MODIFIED,
             dates::http_date(head.modified_ms / 1000),
         ),
-        // Stored pages must not run with the rights of this origin, which has an admin API.
+        // Stored pages must not run with the privileges of this origin, which has an admin API.
         (header::CONTENT_SECURITY_POLICY, "sandbox".to_owned()),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
     ];

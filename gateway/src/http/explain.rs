@@ -1,7 +1,7 @@
-//! `/admin/v1/explain`: may somebody do something, and why?
+//! `/admin/v1/explain`: reports whether a request would be allowed, and why.
 //!
 //! ```text
-//!   ?user=alice&action=s3:GetObject&resource=photos/a.jpg        also ?key=ACCESS-KEY, ?anyone=true, or nobody: the caller
+//!   ?user=alice&action=s3:GetObject&resource=photos/a.jpg        also ?key=ACCESS-KEY, ?anyone=true, or none of these: the caller
 //! ```
 
 use std::collections::BTreeMap;
@@ -34,19 +34,19 @@ pub struct Question {
     /// BUCKET or BUCKET/KEY; for listings BUCKET/PREFIX.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resource: Option<String>,
-    /// By default the caller.
+    /// Defaults to the caller.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Of the user. By default the caller's.
+    /// The user's tenant. Defaults to the caller's tenant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// The holder of this access key, with what the key may do.
+    /// Evaluate with the permissions of this access key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// Somebody without a key.
+    /// Evaluate as an anonymous user.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub anyone: bool,
-    /// Where the request would come from. By default from where this one comes.
+    /// The source address to assume. Defaults to the address of this request.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>", extend("anyOf" = [BTreeMap::from([("format", "ipv4")]), BTreeMap::from([("format", "ipv6")])]))]
     pub source_ip: Option<IpAddr>,
@@ -99,7 +99,7 @@ pub async fn explain(by: By, Query(question): Query<Question>) -> Response {
     }
 }
 
-/// Whom a question is about, or why no request of theirs is accepted.
+/// Resolves the principal to evaluate, or the reason why none of its requests are accepted.
 async fn find(by: &By, question: &Question) -> Result<Result<Subject, String>, ChangeError> {
     let directory = by.directory();
     match (&question.user, &question.key, question.anyone) {
@@ -119,23 +119,23 @@ async fn find(by: &By, question: &Question) -> Result<Result<Subject, String>, C
             named: format!("--user {}", by.who.who.user_name()),
         })),
         _ => {
-            let words = "ask about one of user, key and anyone";
+            let words = "specify only one of user, key and anyone";
             Err(ChangeError::Invalid(words.to_owned()))
         }
     }
 }
 
-/// What a question is about.
+/// The action and resource to evaluate.
 struct What<'a> {
     action: Action,
     bucket: Option<&'a str>,
     key: Option<&'a str>,
-    /// Of a listing.
+    /// Set for listings.
     prefix: Option<&'a str>,
 }
 
 impl What<'_> {
-    /// The error says what to write.
+    /// The error explains the expected input.
     fn read(question: &Question) -> Result<What<'_>, String> {
         let resource = question.resource.as_deref().map(without_scheme);
         let (bucket, rest) = match resource.map(|text| text.split_once('/')) {
@@ -149,7 +149,7 @@ impl What<'_> {
         let action = action.map_err(|why| match resource {
             Some(text) if read_action(text, true, true).is_ok() => {
                 let given = &question.action;
-                format!("the action comes first, then what it is done to: {text} {given}")
+                format!("the action comes before the resource: {text} {given}")
             }
             _ => why,
         })?;
@@ -161,14 +161,14 @@ impl What<'_> {
             | (Scope::Object, Some(_), Some(_)) => {}
             (Scope::Bucket, Some(_), Some(_)) if lists => {}
             (Scope::Service, Some(_), _) => {
-                return Err(format!("{name} is done to no bucket; leave it out"));
+                return Err(format!("{name} does not apply to a bucket; omit the resource"));
             }
             (Scope::Bucket, Some(_), Some(_)) => {
-                return Err(format!("{name} is done to a bucket; leave the key out"));
+                return Err(format!("{name} applies to a bucket; omit the key"));
             }
-            (Scope::Bucket, None, _) => return Err(format!("name the bucket: {name} BUCKET")),
+            (Scope::Bucket, None, _) => return Err(format!("specify the bucket: {name} BUCKET")),
             (Scope::Object, ..) => {
-                return Err(format!("name the object: {name} BUCKET/KEY"));
+                return Err(format!("specify the object: {name} BUCKET/KEY"));
             }
         }
         Ok(What {
@@ -180,7 +180,7 @@ impl What<'_> {
     }
 }
 
-/// Operations of S3 for which a caller needs an action of another name.
+/// S3 operations that are authorized by an action with a different name.
 const OPERATIONS: [(&str, Action); 14] = [
     ("CompleteMultipartUpload", Action::PutObject),
     ("CreateMultipartUpload", Action::PutObject),
@@ -198,7 +198,7 @@ const OPERATIONS: [(&str, Action); 14] = [
     ("UploadPart", Action::PutObject),
 ];
 
-/// Also as the aws CLI and policies name it.
+/// Strips the prefixes that the AWS CLI and policies use.
 fn without_scheme(resource: &str) -> &str {
     let schemes = ["s3://", "arn:aws:s3:::"];
     let mut named = schemes.iter().filter_map(|one| resource.strip_prefix(one));
@@ -236,13 +236,13 @@ fn read_action(text: &str, has_bucket: bool, has_key: bool) -> Result<Action, St
     let found = of_method.or_else(named).or_else(of_operation);
     found.ok_or_else(|| {
         if short.eq_ignore_ascii_case("CopyObject") {
-            return "a copy takes two actions: s3:GetObject on its source, and s3:PutObject on its target"
+            return "a copy requires two actions: s3:GetObject on its source, and s3:PutObject on its target"
                 .to_owned();
         }
         let names = Action::ALL.iter().map(|action| action.name());
         match nearest(&full, names) {
-            Some(near) => format!("there is no action {text}; did you mean {near}?"),
-            None => format!("there is no action {text}; write one such as s3:GetObject"),
+            Some(near) => format!("unknown action {text}; did you mean {near}?"),
+            None => format!("unknown action {text}; use an action such as s3:GetObject"),
         }
     })
 }
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn actions_are_named_as_people_write_them() {
+    fn actions_are_accepted_in_their_common_spellings() {
         for (action, resource, expected) in [
             (
                 "s3:GetObject",
@@ -301,9 +301,9 @@ mod tests {
             ("s3:GetObject", "/a", "BUCKET/KEY"),
             ("photos/a", "s3:GetObject", "s3:GetObject photos/a"),
             ("CopyObject", "photos/a", "s3:PutObject on its target"),
-            ("s3:GetBucketPolicy", "photos/a", "leave the key out"),
+            ("s3:GetBucketPolicy", "photos/a", "omit the key"),
             ("s3:GetBucketPolicy", "", "BUCKET"),
-            ("minikv:ManageUsers", "photos", "leave it out"),
+            ("minikv:ManageUsers", "photos", "omit the resource"),
         ] {
             let refused = read(action, resource).unwrap_err();
             assert!(refused.contains(words), "{action} {resource}: {refused}");

@@ -1,4 +1,5 @@
-//! `/admin/v1/cluster/gateway-tokens`, and what a gateway leaves to nodes.
+//! `/admin/v1/cluster/gateway-tokens`, and the requests that a gateway rejects because they need a
+//! node.
 
 use std::sync::Arc;
 
@@ -27,12 +28,12 @@ pub struct GatewayTokenList {
     pub tokens: Vec<GatewayToken>,
 }
 
-/// A gateway that is there, as `cluster status` shows it.
+/// A connected gateway, as shown by `cluster status`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GatewayLine {
-    /// In hexadecimal. Another one after each start.
+    /// Hexadecimal ID. It changes on every start.
     pub id: String,
-    /// Where clients reach it, as far as it knows.
+    /// The client-facing address, as the gateway itself reports it.
     pub address: String,
     /// Number of the token with which it joined.
     pub token: u32,
@@ -56,13 +57,13 @@ pub struct Revoked {
     revoked: u32,
 }
 
-/// Why a token was not made, shown or revoked.
+/// Why a token could not be created, listed or revoked.
 pub enum NotDone {
     NoSuchToken(String),
     Other(String),
 }
 
-/// Makes, lists and revokes the tokens with which gateways join. The server implements it.
+/// Creates, lists and revokes gateway join tokens. Implemented by the server.
 pub trait GatewayDesk: Send + Sync {
     fn invite(&self) -> BoxFuture<'_, Result<Invitation, NotDone>>;
     fn tokens(&self) -> BoxFuture<'_, Result<GatewayTokenList, NotDone>>;
@@ -101,7 +102,7 @@ pub async fn revoke(State(state): State<Arc<HttpState>>, Path(number): Path<u32>
     answered(done.map(|()| Revoked { revoked: number }))
 }
 
-/// Whether a request needs a node: gateways may not change what it changes.
+/// Whether a request needs a node because gateways may not make this change.
 fn is_of_nodes(method: &Method, path: &str) -> bool {
     const SHARED: [&str; 7] = [
         "tenants",
@@ -122,7 +123,8 @@ fn is_of_nodes(method: &Method, path: &str) -> bool {
         || (changes && SHARED.iter().any(|of| path.starts_with(of)))
 }
 
-/// A gateway has no data to look after, and nodes let it change nothing of the cluster. It says so, instead of failing.
+/// Rejects node-only requests on a gateway with a clear error. A gateway has no data to maintain,
+/// and nodes do not let it change the cluster.
 pub async fn left_to_nodes(
     State(state): State<Arc<HttpState>>,
     request: Request,

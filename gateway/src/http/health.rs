@@ -2,7 +2,8 @@
 //!
 //! Always true:
 //! * liveness never depends on the disk or on other nodes: a restart would not help there;
-//! * ready means that every group answers, the disk is not stalled, and the server is not stopping;
+//! * ready means that every group responds, the disk is not stalled, and the server is not shutting
+//!   down;
 //! * a full disk is reported, but the node stays ready: it must still receive deletes.
 
 use std::sync::Arc;
@@ -49,7 +50,7 @@ impl Probes {
         &self.node
     }
 
-    /// From now on the node is not ready.
+    /// Marks the node as not ready from now on.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
     }
@@ -60,14 +61,15 @@ impl Probes {
 
     pub fn checks(&self) -> Vec<Check> {
         let serving = match self.is_stopping() {
-            true => Err("told to stop".to_owned()),
+            true => Err("shutting down".to_owned()),
             false => Ok(()),
         };
         let checks = [("serving", serving)].into_iter().chain(self.node.checks());
         checks.map(|(name, result)| check(name, result)).collect()
     }
 
-    /// Answers a readiness probe. With `verbose` in the query it lists all checks, as Kubernetes does.
+    /// Serves a readiness probe. With `verbose` in the query, it lists all checks, as Kubernetes
+    /// does.
     pub fn ready(&self, uri: &Uri) -> (StatusCode, String) {
         let checks = self.checks();
         let status = if is_ready(&checks) {

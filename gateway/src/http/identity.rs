@@ -6,9 +6,10 @@
 //!   GET POST          /admin/v1/access-keys         DELETE   /admin/v1/access-keys/KEY           POST  .../enable  .../disable  .../rotate  .../edit
 //!   GET               /admin/v1/policies            GET PUT DELETE   /admin/v1/policies/POLICY   POST  .../attach  .../detach
 //! ```
-//! `?tenant=` names another tenant than the caller's, `?user=` a user. Bodies and answers are JSON; a policy is sent as it is.
+//! `?tenant=` selects a tenant other than the caller's, and `?user=` selects a user. Requests and
+//! responses are JSON; a policy is sent verbatim.
 //!
-//! Always true: a secret key is answered once, when it was made.
+//! Always true: a secret key is returned only once, when it is created.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -41,23 +42,24 @@ use crate::tenancy::tenant::TenantSettings;
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OfTenant {
-    /// By default the caller's.
+    /// Defaults to the caller's tenant.
     tenant: Option<String>,
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PolicyOptions {
-    /// By default the caller's.
+    /// Defaults to the caller's tenant.
     tenant: Option<String>,
-    /// By default `aws`, or that of the policy that is replaced. The dialect of a policy cannot change.
+    /// Defaults to `aws`, or to the dialect of the policy being replaced. A policy's dialect cannot
+    /// change.
     dialect: Option<Dialect>,
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OfUser {
-    /// By default the caller's.
+    /// Defaults to the caller's tenant.
     tenant: Option<String>,
     user: Option<String>,
 }
@@ -65,7 +67,7 @@ pub struct OfUser {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ToUser {
-    /// By default the caller's.
+    /// Defaults to the caller's tenant.
     tenant: Option<String>,
     user: String,
 }
@@ -75,7 +77,7 @@ pub struct ToUser {
 pub struct TenantRequest {
     #[schemars(regex(pattern = WORD))]
     pub name: String,
-    /// Its bucket names are its own: other tenants may have the same.
+    /// Gives the tenant its own bucket namespace, so other tenants can use the same names.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub own_names: bool,
 }
@@ -85,7 +87,7 @@ pub struct TenantRequest {
 pub struct UserRequest {
     #[schemars(regex(pattern = WORD))]
     pub name: String,
-    /// By default the caller's.
+    /// Defaults to the caller's tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// Names of policies.
@@ -93,27 +95,27 @@ pub struct UserRequest {
     pub policies: Vec<String>,
 }
 
-/// All fields may be left out.
+/// All fields are optional.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KeyRequest {
-    /// By default the caller.
+    /// Defaults to the caller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// By default the caller's.
+    /// Defaults to the caller's tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// How long the key is good. By default until it is deleted.
+    /// How long the key is valid. By default, it is valid until it is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 3_155_760_000u64))]
     pub expires_seconds: Option<u64>,
-    /// The text of a policy that narrows what the key may do.
+    /// The text of a policy that restricts the key's permissions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// Of `policy`. By default `aws`.
+    /// The dialect of `policy`. Defaults to `aws`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy_dialect: Option<Dialect>,
-    /// For a key that exists elsewhere already.
+    /// Set this to import a key that already exists elsewhere.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[A-Za-z0-9_.@+-]{3,128}$"))]
     pub access_key: Option<String>,
@@ -122,25 +124,25 @@ pub struct KeyRequest {
     pub secret_key: Option<String>,
 }
 
-/// What is to change of an access key. All fields may be left out.
+/// Changes to an access key. All fields are optional.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct KeyEdit {
     #[schemars(length(min = 8))]
     secret_key: Option<String>,
-    /// From now on.
+    /// Seconds from now until the key expires.
     #[schemars(range(min = 1, max = 3_155_760_000u64))]
     expires_seconds: Option<u64>,
     /// The text of a policy.
     policy: Option<String>,
-    /// Of `policy`. By default `aws`, or that of the policy that is replaced.
+    /// The dialect of `policy`. Defaults to `aws`, or to the dialect of the policy being replaced.
     policy_dialect: Option<Dialect>,
 }
 
-/// What names of tenants, users and policies look like.
+/// The pattern for tenant, user and policy names.
 const WORD: &str = "^[A-Za-z0-9_.@+-]{1,128}$";
 
-/// The end of a path, for users and access keys.
+/// The last path segment, for users and access keys.
 #[derive(Clone, Copy, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Turn {
@@ -148,7 +150,7 @@ pub enum Turn {
     Disable,
 }
 
-/// The end of a path, for policies.
+/// The last path segment, for policies.
 #[derive(Clone, Copy, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Give {
@@ -165,7 +167,7 @@ impl From<Turn> for Life {
     }
 }
 
-// ---- answers ----
+// ---- responses ----
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Tenants {
@@ -190,7 +192,7 @@ pub struct Policies {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct KeyAnswer {
     pub access_key: String,
-    /// Told only now.
+    /// Returned only in this response.
     pub secret_key: String,
 }
 
@@ -203,7 +205,7 @@ impl From<MadeKey> for KeyAnswer {
     }
 }
 
-/// What was done, and to what.
+/// The action performed and its target.
 #[derive(Default, Serialize, JsonSchema)]
 pub struct Done {
     /// `created`, `deleted`, `enabled` ...
@@ -257,7 +259,7 @@ impl IntoResponse for ChangeError {
             ChangeError::InUse(_) => (StatusCode::CONFLICT, "InUse"),
             ChangeError::Invalid(_) => (StatusCode::BAD_REQUEST, "InvalidArgument"),
             ChangeError::Denied(_) => (StatusCode::FORBIDDEN, "AccessDenied"),
-            // The cluster version, or a node of an older build.
+            // The cluster version is too old, or a node runs an older build.
             ChangeError::Kv(KvError::Refused(Refusal::Unsupported(_))) => {
                 (StatusCode::CONFLICT, "Unsupported")
             }
@@ -267,7 +269,7 @@ impl IntoResponse for ChangeError {
     }
 }
 
-/// Who asks, with the directory that they ask.
+/// The authenticated caller, with access to the directory.
 pub struct By {
     pub(super) state: Arc<HttpState>,
     pub(super) who: Administrator,
@@ -292,7 +294,7 @@ impl FromRequestParts<Arc<HttpState>> for By {
     async fn from_request_parts(parts: &mut Parts, state: &Arc<HttpState>) -> Result<By, Response> {
         let who = parts.extensions.get::<Administrator>().cloned();
         let who = who.ok_or_else(|| {
-            let why = "this request needs a signature";
+            let why = "this request must be signed";
             refusal(StatusCode::FORBIDDEN, "AccessDenied", why)
         })?;
         Ok(By {
@@ -387,7 +389,7 @@ pub async fn access_keys(by: By, Query(of): Query<OfUser>) -> Answer<AccessKeys>
 pub async fn create_access_key(by: By, Json(new): Json<KeyRequest>) -> Answer<KeyAnswer> {
     let own = by.who.who.member.as_ref().map(|member| &*member.user);
     let Some(name) = new.user.as_deref().or(own) else {
-        let words = "name the user of the new key: minikv access-key create --user NAME (minikv user create makes one)";
+        let words = "specify the user for the new key: minikv access-key create --user NAME (minikv user create adds a user)";
         return Err(ChangeError::Invalid(words.to_owned()));
     };
     let expires = new.expires_seconds;

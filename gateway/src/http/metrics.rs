@@ -1,4 +1,5 @@
-//! `/metrics`: counters and gauges for Prometheus, in OpenMetrics text for who asks for it, otherwise in the older format.
+//! `/metrics`: Prometheus metrics, in OpenMetrics format if the client requests it, and otherwise
+//! in the classic format.
 //!
 //! Always true:
 //! * names follow Prometheus' rules (tested): own prefix, base units, the unit at the end, `_total` on counters only;
@@ -66,7 +67,7 @@ struct Target {
 
 type Level = Gauge<u64, AtomicU64>;
 
-/// What targets were told, of those to which this node delivers.
+/// Delivery metrics for the targets that this node delivers to.
 #[derive(Clone, Default)]
 struct Notifications {
     delivered: Family<Target, Counter>,
@@ -88,7 +89,7 @@ struct Replication {
 pub struct Metrics {
     registry: Mutex<Registry>,
     requests: Family<Call, Counter>,
-    /// All of them.
+    /// Total number of requests.
     answered: AtomicU64,
     durations: Family<Api, Histogram, fn() -> Histogram>,
     received: Counter,
@@ -292,12 +293,12 @@ impl Metrics {
         self.sent.inc_by(sent);
     }
 
-    /// S3 requests since the start.
+    /// S3 requests since startup.
     pub fn answered(&self) -> u64 {
         self.answered.load(Ordering::Relaxed)
     }
 
-    /// Counts an S3 request that was answered SlowDown without being handled.
+    /// Counts an S3 request that was rejected with SlowDown without being handled.
     pub fn slow_down(&self) {
         let reason = "slow_down";
         self.rejected.get_or_create(&Reason { reason }).inc();
@@ -307,19 +308,19 @@ impl Metrics {
         self.in_flight.set(requests as u64);
     }
 
-    /// Both since the start.
+    /// Both values are totals since startup.
     pub fn audit(&self, records: u64, lost: u64) {
         self.audit_records.inner().store(records, Ordering::Relaxed);
         self.audit_lost.inner().store(lost, Ordering::Relaxed);
     }
 
-    /// Both since the start.
+    /// Both values are totals since startup.
     pub fn access_logs(&self, lines: u64, lost: u64) {
         self.log_lines.inner().store(lines, Ordering::Relaxed);
         self.log_lost.inner().store(lost, Ordering::Relaxed);
     }
 
-    /// Since the start.
+    /// Totals since startup.
     pub fn traces(&self, counts: Counts) {
         self.traced.inner().store(counts.sent, Ordering::Relaxed);
         let lost = self.trace_lost.inner();
@@ -327,7 +328,8 @@ impl Metrics {
     }
 
     pub fn notifications(&self, targets: &[Delivered]) {
-        // A target that is gone must not keep its last lag. The lock hides the gap from concurrent scrapes.
+        // A removed target must not keep its last lag. The lock hides the gap from concurrent
+        // scrapes.
         let _registry = self.registry.lock();
         self.notifications.lag.clear();
         for told in targets {
@@ -549,7 +551,7 @@ mod tests {
 
     /// The rules of prometheus.io/docs/practices/naming.
     #[test]
-    fn every_name_keeps_to_the_rules() {
+    fn metric_names_follow_prometheus_conventions() {
         let text = scraped();
         let mut names = 0;
         for line in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
@@ -557,7 +559,7 @@ mod tests {
             names += 1;
             assert!(
                 name.starts_with("minikv_") || name.starts_with("process_"),
-                "{name} has no prefix of ours"
+                "{name} lacks the minikv_ or process_ prefix"
             );
             assert!(
                 name.chars()

@@ -1,18 +1,18 @@
 //! The HTTP port (9001): health, metrics, administration, and the demo.
 //!
 //! ```text
-//!   /livez /readyz /health/live /health/ready      open to everybody
+//!   /livez /readyz /health/live /health/ready      public
 //!   /metrics                                       open to this machine, otherwise signed or with a token;
-//!                                                  `public-metrics` opens it to everybody
-//!   /  /console/…                                  the console: its page is open, and asks like everybody else (`console`)
-//!   /kv/v1/…                                       keys: whoever a bucket lets in (`kv`)
+//!                                                  `public-metrics` makes it public
+//!   /  /console/…                                  the console: the page is public; its requests are authenticated (`console`)
+//!   /kv/v1/…                                       keys: any caller that the bucket allows (`kv`)
 //!   /_minikv/default-bucket                        any valid key (`kv::default_bucket`)
 //!   /s3/…                                          the demo, if configured (then everything listens on loopback)
-//!   everything else                                signed: SigV4, service `minikv`, with the root key or with that of a user whose
-//!                                                  policies allow it (`actions`); or with a token of such a key
+//!   everything else                                signed: SigV4, service `minikv`, with the root key or the key of a user whose
+//!                                                  policies allow it (`actions`); or with a token for such a key
 //! ```
-//! Always true: a path that is not in this list is answered only to a signed request, or one with a token. That includes 404, so that others
-//! cannot find out which paths exist.
+//! Always true: any other path requires a signature or a token. This includes 404 responses, so
+//! that anonymous users cannot discover which paths exist.
 
 pub mod access;
 pub mod actions;
@@ -77,24 +77,24 @@ use crate::trace::Requests;
 pub struct HttpState {
     pub probes: Probes,
     pub metrics: Arc<Metrics>,
-    /// Counts the S3 requests that run now.
+    /// Returns the number of S3 requests in progress.
     pub s3_in_flight: Box<dyn Fn() -> usize + Send + Sync>,
     pub operations: OpContext,
     pub gate: Gate,
-    /// `None`: it is turned off.
+    /// `None` if auditing is disabled.
     pub audit: Option<Audit>,
-    /// The last ones of this server.
+    /// This server's most recent requests.
     pub requests: Arc<Requests>,
-    /// Of access keys.
+    /// When each access key was last used.
     pub last_used: LastUsed,
     pub usage_history: Arc<Mutex<History>>,
-    /// The setting `keyring` names a file. Then no backup has the master keys.
+    /// Whether the `keyring` setting names a file. If so, backups do not include the master keys.
     pub is_ring_apart: bool,
     pub public_metrics: bool,
     pub started: Instant,
-    /// `None`: the server is alone.
+    /// `None` if the server is not in a cluster.
     pub cluster: Option<cluster::ClusterView>,
-    /// `None`: it is turned off.
+    /// `None` if the console is disabled.
     pub console: Option<console::Console>,
 }
 
@@ -244,7 +244,7 @@ pub fn router(state: Arc<HttpState>, demo: Option<Demo>) -> Router {
             "/admin/v1/policies/{policy}/{what}",
             post(identity::change_policy),
         )
-        .fallback(async || refusal(StatusCode::NOT_FOUND, "NotFound", "there is nothing here"))
+        .fallback(async || refusal(StatusCode::NOT_FOUND, "NotFound", "no such path"))
         .method_not_allowed_fallback(other_methods)
         .layer(from_fn_with_state(state.clone(), gateways::left_to_nodes))
         .layer(from_fn_with_state(state.clone(), audit_target::resolve))
@@ -273,11 +273,11 @@ pub fn router(state: Arc<HttpState>, demo: Option<Demo>) -> Router {
 }
 
 async fn other_methods() -> Response {
-    let why = "this path has other methods; the header Allow names them";
+    let why = "this method is not allowed for this path; see the Allow header";
     refusal(StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed", why)
 }
 
-/// In the form that all answers of this port have.
+/// A JSON response, the format of all responses on this port.
 fn json(status: StatusCode, body: String) -> Response {
     (status, [(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
@@ -293,7 +293,7 @@ pub(crate) fn answer<T: Serialize>(value: &T) -> Response {
     }
 }
 
-/// An error, in the form that all answers of this port have.
+/// An error response in this port's standard format.
 pub fn refusal(status: StatusCode, code: &str, message: &str) -> Response {
     let body = serde_json::json!({ "error": { "code": code, "message": message } });
     json(status, body.to_string())

@@ -19,11 +19,11 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 #[derive(Clone, Debug)]
 pub struct Reading {
-    /// As `/readyz` has it.
+    /// As reported by `/readyz`.
     pub ready: bool,
     pub status: NodeStatus,
     pub metrics: NodeMetrics,
-    /// Empty if the groups did not answer in time.
+    /// Empty if the groups did not respond in time.
     pub tenants: Vec<TenantUsage>,
 }
 
@@ -237,7 +237,7 @@ impl Encoder<'_, '_> {
         Ok(())
     }
 
-    /// The limit is only there for tenants that have one.
+    /// Limits are reported only for tenants that have one.
     fn tenants(&mut self, tenants: &[TenantUsage]) -> Encoded {
         type Value = fn(&TenantUsage) -> Option<u64>;
         let gauges: [(&'static str, &'static str, Value); 4] = [

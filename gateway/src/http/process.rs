@@ -7,13 +7,13 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-/// USER_HZ, the unit of times in /proc/self/stat. For programs it is 100 on every Linux.
+/// USER_HZ, the unit of times in /proc/self/stat. User space sees 100 on every Linux system.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 #[derive(Debug)]
 pub struct Process;
 
-/// `None` where /proc does not have it: the metric is then left out.
+/// A field is `None` if /proc does not provide it, and its metric is then omitted.
 #[derive(Clone, Copy, Debug, Default)]
 struct Readings {
     cpu_seconds: Option<f64>,

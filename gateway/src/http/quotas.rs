@@ -1,4 +1,4 @@
-//! How much tenants and buckets store, and how much they may.
+//! Usage and quotas of tenants and buckets.
 //!
 //! ```text
 //!   GET               /admin/v1/usage
@@ -6,7 +6,7 @@
 //!   GET, PUT, DELETE  /admin/v1/quotas/tenants/TENANT    PUT: ?bytes=N&objects=N
 //!   GET, PUT, DELETE  /admin/v1/quotas/buckets/BUCKET
 //! ```
-//! Always true: fields are added, and never renamed or removed. The test `names` keeps their names.
+//! Always true: fields are added, but never renamed or removed. The `names` test enforces this.
 
 use std::sync::Arc;
 
@@ -26,16 +26,16 @@ use crate::store::{Limit, TenantUsage, Usage};
 use crate::tenancy::history::Whose;
 use crate::tenancy::tenant::own_name;
 
-/// `access` has decided.
+/// `access` has already authorized the request.
 fn root() -> Caller {
     Caller::alone(Principal::root(""))
 }
 
-/// What is stored, as limits count it, and the limit.
+/// Usage as counted toward quotas, and the limits.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Quota {
     pub name: String,
-    /// Of all versions and parts, and what running uploads have reserved.
+    /// Bytes of all versions and parts, plus the space reserved by uploads in progress.
     pub bytes: u64,
     /// Versions, delete markers and open uploads.
     pub objects: u64,
@@ -51,13 +51,13 @@ pub struct Quota {
 pub struct Tenant {
     #[serde(flatten)]
     pub quota: Quota,
-    /// By name.
+    /// Sorted by name.
     pub buckets: Vec<Quota>,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct AllUsage {
-    /// By name.
+    /// Sorted by name.
     pub tenants: Vec<Tenant>,
 }
 
@@ -97,7 +97,7 @@ impl From<TenantUsage> for Tenant {
     }
 }
 
-/// Whose quota a path names.
+/// The kind of quota owner in a path.
 #[derive(Clone, Copy, PartialEq, Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
@@ -114,7 +114,7 @@ impl Kind {
     }
 }
 
-/// What a caller sees: all tenants, or its own with the buckets as its users call them.
+/// The usage visible to a caller: all tenants, or its own tenant with tenant-local bucket names.
 async fn seen(by: &By) -> Result<Vec<TenantUsage>, OpError> {
     let mut tenants = ops::usage(&by.state.operations, &root()).await?;
     if let Some(own) = by.who.only() {
@@ -135,7 +135,7 @@ pub async fn usage(by: By) -> Response {
     }
 }
 
-/// Of what. By default everything that the caller sees.
+/// Selects a tenant or bucket. Defaults to everything visible to the caller.
 #[derive(Clone, PartialEq, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HistoryOf {
@@ -145,7 +145,7 @@ pub struct HistoryOf {
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct UsageHistory {
-    /// By time. A server at which nothing happens adds none.
+    /// Sorted by time. An idle server adds no points.
     pub points: Vec<UsagePoint>,
 }
 
@@ -155,7 +155,8 @@ pub struct UsagePoint {
     pub at: u64,
     pub bytes: u64,
     pub objects: u64,
-    /// That this server has answered for everybody, from `since` to `at`. Absent: of a tenant or bucket this is not known.
+    /// Requests that this server handled for all tenants from `since` to `at`. Absent for a single
+    /// tenant or bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -181,7 +182,7 @@ pub async fn history(by: By, Query(of): Query<HistoryOf>) -> Response {
             }
         }
         (Some(_), Some(_)) => {
-            let why = "the history is that of a tenant or of a bucket, not of both";
+            let why = "specify either tenant or bucket, not both";
             return refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why);
         }
     };
@@ -204,7 +205,7 @@ pub async fn get(by: By, Path((kind, name)): Path<(Kind, String)>) -> Response {
         Ok(tenants) => tenants.into_iter().map(Tenant::from),
         Err(error) => return refused(&error),
     };
-    // `mc quota` calls a bucket as the directory does.
+    // `mc quota` uses the bucket's full name in the directory.
     let own_names = by.who.only().and(by.who.who.own_names.as_deref());
     let own = own_names.and_then(|tenant| name.strip_prefix(tenant)?.strip_prefix('/'));
     let name = own.unwrap_or(&name);
@@ -219,7 +220,7 @@ pub async fn get(by: By, Path((kind, name)): Path<(Kind, String)>) -> Response {
     found.map_or_else(|| unknown(kind), |found| answer(&found))
 }
 
-/// Answers with the quota after the change.
+/// Responds with the updated quota.
 pub async fn set(
     State(state): State<Arc<HttpState>>,
     Path((kind, name)): Path<(Kind, String)>,
@@ -256,13 +257,13 @@ fn answered(kind: Kind, found: Result<Option<ops::Quota>, OpError>) -> Response 
 
 fn unknown(kind: Kind) -> Response {
     let (code, why) = match kind {
-        Kind::Tenants => ("NoSuchTenant", "there is no tenant of this name"),
+        Kind::Tenants => ("NoSuchTenant", "the specified tenant does not exist"),
         Kind::Buckets => ("NoSuchBucket", "The specified bucket does not exist"),
     };
     refusal(StatusCode::NOT_FOUND, code, why)
 }
 
-/// An error of an operation that S3 has, too.
+/// Converts an error from an operation that is shared with S3.
 pub(super) fn refused(error: &OpError) -> Response {
     let (status, code) = match error {
         OpError::Denied => (StatusCode::FORBIDDEN, "AccessDenied"),

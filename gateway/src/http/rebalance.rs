@@ -1,6 +1,8 @@
-//! `/admin/v1/cluster/rebalance`: GET shows what is uneven in the cluster, POST moves it.
+//! `/admin/v1/cluster/rebalance`: GET shows the moves that would balance the cluster, and POST runs
+//! them.
 //!
-//! Always true: fields are added, and never renamed or removed. The test `names` keeps those that one node answers.
+//! Always true: fields are added, but never renamed or removed. The `names` test enforces this for
+//! the responses of a single node.
 
 use std::sync::Arc;
 
@@ -18,11 +20,11 @@ use super::{HttpState, answer};
 pub struct Rebalance {
     pub moves: Vec<Move>,
     pub leaders: Vec<Leader>,
-    /// Nodes that did not answer. What they lead stays.
+    /// Nodes that did not respond. The groups that they lead keep their leader.
     pub silent: Vec<u64>,
 }
 
-/// A group goes to other nodes.
+/// A move of a group's replicas to other nodes.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "GroupMove")]
 pub struct Move {
@@ -31,7 +33,7 @@ pub struct Move {
     pub to: Vec<u64>,
 }
 
-/// Another node leads a group.
+/// A transfer of a group's leadership to another node.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "LeaderMove")]
 pub struct Leader {
@@ -74,7 +76,8 @@ pub async fn plan(State(state): State<Arc<HttpState>>) -> Response {
     }
 }
 
-/// Answers with what was decided. Groups are on their way then, and leaderships have changed.
+/// Responds with the plan. By then, the group moves have started and leadership has been
+/// transferred.
 pub async fn run(State(state): State<Arc<HttpState>>) -> Response {
     match &state.cluster {
         Some(_) => answered(state.probes.node().rebalance().await),

@@ -1,9 +1,10 @@
-//! `/admin/v1/cluster/recover?lost=2,3`: GET shows what it means to give these nodes up, POST does it. POST names the incarnation that GET
-//! has shown, so that nobody confirms what he has not seen.
+//! `/admin/v1/cluster/recover?lost=2,3`: GET shows the effect of giving up these nodes, and POST
+//! does it. POST must specify the incarnation that GET returned, so that an operator confirms only
+//! a plan they have seen.
 //!
-//! A node without a majority answers this, too (`serve::cluster::waiting`).
+//! A node without a majority serves this route too (`serve::cluster::waiting`).
 //!
-//! Always true: fields are added, and never renamed or removed.
+//! Always true: fields are added, but never renamed or removed.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ pub const PATH: &str = "/admin/v1/cluster/recover";
 pub struct Recovery {
     pub incarnation: u64,
     pub lost: Vec<u64>,
-    /// The nodes that go on.
+    /// The surviving nodes.
     pub survivors: Vec<u64>,
     pub groups: Vec<Group>,
 }
@@ -35,10 +36,10 @@ pub struct Group {
     /// The node that leads it into the new incarnation.
     pub node: u64,
     pub members: Vec<u64>,
-    /// Every write up to this time is there, in milliseconds since 1970. Absent: not known.
+    /// All writes up to this time are present, in milliseconds since 1970. Absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub complete_until_ms: Option<u64>,
-    /// Large contents that only the lost nodes had.
+    /// The number of large objects whose data was only on the lost nodes.
     pub missing_contents: u64,
 }
 
@@ -62,10 +63,10 @@ impl From<RecoveryPlan> for Recovery {
 
 #[derive(Deserialize, JsonSchema)]
 pub struct Asked {
-    /// Numbers of nodes, with commas.
+    /// Comma-separated node IDs.
     #[schemars(regex(pattern = "^[0-9]{1,9}(,[0-9]{1,9})*$"))]
     lost: String,
-    /// POST needs the one that GET has shown.
+    /// Required for POST: the incarnation that GET returned.
     incarnation: Option<u64>,
 }
 
@@ -84,20 +85,20 @@ async fn for_cluster(state: &HttpState, method: &Method, uri: &Uri) -> Response 
     }
 }
 
-/// Answers a request that the root key has signed.
+/// Serves a request that is signed with the root key.
 pub async fn answer_for(node: &Node, method: &Method, uri: &Uri) -> Response {
     let bad = |why: &str| refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why);
     let Ok(Query(asked)) = Query::<Asked>::try_from_uri(uri) else {
-        return bad("name the lost nodes: ?lost=2,3");
+        return bad("specify the lost nodes: ?lost=2,3");
     };
     let lost = asked.lost.split(',').map(|node| node.trim().parse());
     let Ok(lost) = lost.collect::<Result<Vec<u64>, _>>() else {
-        return bad("nodes are named by the numbers that the cluster's status shows: ?lost=2,3");
+        return bad("specify nodes by the IDs shown in the cluster status: ?lost=2,3");
     };
     let done = match (method, asked.incarnation) {
         (&Method::GET, _) => node.plan_recovery(&lost).await,
         (&Method::POST, Some(incarnation)) => node.give_up_nodes(&lost, incarnation).await,
-        _ => return bad("name the incarnation that a GET of this path has shown"),
+        _ => return bad("specify the incarnation returned by a GET of this path"),
     };
     match done {
         Ok(plan) => answer(&Recovery::from(plan)),

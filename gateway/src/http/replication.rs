@@ -1,4 +1,4 @@
-//! How far the replication of buckets is.
+//! Bucket replication status and resync.
 //!
 //! ```text
 //!   GET               /admin/v1/replication
@@ -16,14 +16,14 @@ use crate::tenancy::identity::change::ChangeError;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Links {
-    /// By bucket and destination.
+    /// Sorted by bucket and destination.
     pub replication: Vec<LinkLine>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Begun {
     pub bucket: String,
-    /// How many other buckets get what they lack.
+    /// The number of destination buckets being resynced.
     pub destinations: usize,
 }
 

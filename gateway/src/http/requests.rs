@@ -1,6 +1,7 @@
-//! `/admin/v1/requests/ID`: what became of one of the last requests to this server.
+//! `/admin/v1/requests/ID`: the outcome of a recent request to this server.
 //!
-//! Always true: administrators of a tenant see what the audit trail would show them of the request, and of others not even that there was one.
+//! Always true: a tenant's administrators see only what the audit trail would show them, and cannot
+//! tell that other requests exist.
 
 use std::time::Duration;
 
@@ -24,11 +25,11 @@ use crate::trace::{Handled, KEPT, MESSAGE, Memory};
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RequestExplained {
-    /// Who, what, where from and how it ended, in the form of the audit trail.
+    /// The caller, action, source and outcome, in audit record format.
     pub record: Value,
-    /// Of the answer. 0: its client left before there was one.
+    /// The response status, or 0 if the client disconnected before a response was sent.
     pub status: u16,
-    /// The words of an error answer.
+    /// The message of an error response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// What was denied, such as `s3:PutObject`.
@@ -37,11 +38,11 @@ pub struct RequestExplained {
     /// Why it was denied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub because: Option<String>,
-    /// Until the answer began.
+    /// Time until the response started.
     pub answered_ms: f64,
-    /// Until the answer was sent, or given up.
+    /// Time until the response was sent or abandoned.
     pub took_ms: f64,
-    /// What it waited for.
+    /// The steps that the request waited for.
     pub steps: Vec<RequestStep>,
     /// The trace that was sent to the collector.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,7 +54,7 @@ pub struct RequestStep {
     pub step: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<u16>,
-    /// After the head of the request had come.
+    /// Time since the request headers arrived.
     pub began_ms: f64,
     pub waited_ms: f64,
     pub times: u32,
@@ -80,7 +81,7 @@ pub async fn explain(by: By, Path(request): Path<String>) -> Response {
     let number = match read_id(&request) {
         Some(number) => number,
         None => {
-            let why = "an id of a request has 16 digits and letters from A to F; answers have it in the header x-amz-request-id";
+            let why = "a request ID is 16 hex digits, as returned in the x-amz-request-id header";
             return refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why);
         }
     };
@@ -103,20 +104,19 @@ fn read_id(text: &str) -> Option<u64> {
 
 fn not_known(memory: Memory, is_alone: bool) -> String {
     let mut words = format!(
-        "this server does not know the request: it remembers the last {KEPT} that failed or were slow, now {} back, and the last {KEPT} \
-         others, now {} back",
+        "this server does not know the request: it keeps the last {KEPT} failed or slow requests (currently going back {}) and the last {KEPT} others (going back {})",
         span::text(memory.notable),
         span::text(memory.others)
     );
     if !is_alone {
         words.push_str(
-            "; another node may have answered it: ask that one with --http-endpoint http://NODE:9001",
+            "; another node may have served it: query that node with --http-endpoint http://NODE:9001",
         );
     }
     words
 }
 
-/// `None`: it is not this administrator's affair.
+/// `None` if this administrator may not see the request.
 fn explained(by: &By, handled: &Handled) -> Option<RequestExplained> {
     let requests = &by.state.requests;
     let (bucket, key) = requests.names(handled);
@@ -151,7 +151,7 @@ fn explained(by: &By, handled: &Handled) -> Option<RequestExplained> {
         Some(tenant) => seen_by(&account_number(tenant), whole.clone())?,
         None => whole.clone(),
     };
-    // Names of policies belong to the tenant of the user.
+    // Policy names are visible only to the user's tenant.
     let is_own = record["userIdentity"] == whole["userIdentity"];
     let note = |name| handled.recording.note(name);
     let is_denied = handled.error == Some("AccessDenied");

@@ -1,11 +1,11 @@
-//! Sites: stores elsewhere to which buckets may be replicated.
+//! Sites: remote stores that buckets can be replicated to.
 //!
 //! ```text
 //!   GET               /admin/v1/sites
 //!   PUT, DELETE       /admin/v1/sites/SITE
 //!   POST              /admin/v1/sites/SITE/test
 //! ```
-//! Always true: only the root key may use them, and a secret key is never answered.
+//! Always true: these routes require the root key, and never return a secret key.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -26,13 +26,13 @@ pub struct SiteRequest {
     pub endpoint: String,
     pub access_key: String,
     pub secret_key: String,
-    /// By default `us-east-1`.
+    /// Defaults to `us-east-1`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// Certificates in PEM form that are trusted instead of those of the machine.
+    /// PEM certificates to trust instead of the system CAs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
-    /// The tenants whose buckets may use it. By default all of them.
+    /// The tenants whose buckets may use the site. Defaults to all tenants.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tenants: Vec<String>,
 }
@@ -41,7 +41,7 @@ pub struct SiteRequest {
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "DeletingSite")]
 pub struct Deleting {
-    /// Even if rules of buckets name it.
+    /// Delete the site even if bucket rules refer to it.
     #[serde(default)]
     force: bool,
 }
@@ -51,7 +51,7 @@ pub struct Sites {
     pub sites: Vec<SiteLine>,
 }
 
-/// What was done, and to what.
+/// The action performed and the site.
 #[derive(Serialize, JsonSchema)]
 pub struct SiteDone {
     /// `created`, `replaced`, `deleted` or `tested`.

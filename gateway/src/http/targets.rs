@@ -1,11 +1,11 @@
-//! Targets: the servers elsewhere to which this one sends events.
+//! Targets: remote servers that this server sends events to.
 //!
 //! ```text
 //!   GET               /admin/v1/targets
 //!   PUT, DELETE       /admin/v1/targets/TARGET
 //!   POST              /admin/v1/targets/TARGET/test
 //! ```
-//! Always true: only the root key may use them, and a token is never answered.
+//! Always true: these routes require the root key, and never return a token.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -24,11 +24,11 @@ use crate::tenancy::identity::change::ChangeError;
 pub struct TargetRequest {
     /// `http://HOST:PORT/PATH`, or the same with https.
     pub url: String,
-    /// Sent as `Authorization: Bearer TOKEN`. By default nothing is.
+    /// Sent as `Authorization: Bearer TOKEN`. By default, no token is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[!-~]{1,4096}$"))]
     pub token: Option<String>,
-    /// The tenants whose buckets may use it. By default all of them.
+    /// The tenants whose buckets may use the target. Defaults to all tenants.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tenants: Vec<String>,
 }
@@ -36,7 +36,7 @@ pub struct TargetRequest {
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Deleting {
-    /// Even if rules of buckets name it.
+    /// Delete the target even if bucket rules refer to it.
     #[serde(default)]
     force: bool,
 }
@@ -46,7 +46,7 @@ pub struct Targets {
     pub targets: Vec<TargetLine>,
 }
 
-/// What was done, and to what.
+/// The action performed and the target.
 #[derive(Serialize, JsonSchema)]
 pub struct TargetDone {
     /// `created`, `replaced`, `deleted` or `tested`.

@@ -1,4 +1,5 @@
-//! Traces of administration: a span for each request below `/admin/`. Those for keys and objects are measured where they are answered.
+//! Traces each request under `/admin/` as a span. Key and object requests are measured where they
+//! are served.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ pub async fn trace(State(state): State<Arc<HttpState>>, request: Request, next: 
     }
     let mut handled = state.requests.begin(&request);
     let route = request.extensions().get::<MatchedPath>();
-    // Whoever asks for a path that is not there must not make up a name.
+    // A request for an unknown path must not be able to choose the span name.
     let route = route.map_or("/admin/…", MatchedPath::as_str);
     handled.route = Some(route.into());
     let recording = handled.recording.clone();

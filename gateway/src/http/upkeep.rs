@@ -1,6 +1,7 @@
-//! `/admin/v1/upkeep/…`: `minikv verify`, `repair` and `compact` on this node. POST begins the work, GET tells how far it is.
+//! `/admin/v1/upkeep/…`: runs `minikv verify`, `repair` and `compact` on this node. POST starts the
+//! task, and GET reports its progress.
 //!
-//! Always true: fields are added, and never renamed or removed. The test `names` keeps their names.
+//! Always true: fields are added, but never renamed or removed. The `names` test enforces this.
 
 use std::sync::Arc;
 
@@ -16,27 +17,28 @@ use super::{HttpState, answer, refusal};
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Upkeep {
-    /// `false`: everything below is final.
+    /// If false, all other fields are final.
     pub running: bool,
-    /// `reading` (`done` and `total` are bytes), `comparing` (objects), `repairing` (damaged things) or `compacting` (bytes).
+    /// `reading` (`done` and `total` are bytes), `comparing` (objects), `repairing` (damaged items)
+    /// or `compacting` (bytes).
     pub phase: String,
     pub done: u64,
     pub total: u64,
-    /// Objects and parts of uploads whose bytes were looked for.
+    /// Objects and upload parts whose data was checked for presence.
     pub objects: u64,
     /// Bytes that were read and checked.
     pub read_bytes: u64,
     pub damage: Vec<Damage>,
-    /// Damaged things that `damage` has no room for.
+    /// Damaged items that did not fit in `damage`.
     pub more_damage: u64,
-    /// Copies that are on their way; that is no damage.
+    /// Copies that are still in transit. These are not damage.
     pub waits: Vec<String>,
-    /// Room that compaction gave back.
+    /// Space reclaimed by compaction.
     pub freed_bytes: u64,
     /// Bytes of deleted objects that compaction cannot reclaim before the release delay has passed.
     #[serde(default)]
     pub unreleased_bytes: u64,
-    /// Why the work ended early.
+    /// Why the task ended early.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -47,9 +49,9 @@ pub struct Damage {
     /// BUCKET/KEY of the object that cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub object: Option<String>,
-    /// It is intact again, or nothing needs it any more.
+    /// The item is intact again, or is no longer needed.
     pub repaired: bool,
-    /// What to do about it, if `repair` could not help.
+    /// What to do if `repair` could not fix it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
 }
@@ -89,7 +91,7 @@ impl From<UpkeepReport> for Upkeep {
 #[serde(rename_all = "kebab-case")]
 pub enum Task {
     Verify,
-    /// Reads every byte, also of what has another copy.
+    /// Reads every byte, including data that has another copy.
     VerifyDeep,
     Repair,
     Compact,
@@ -106,7 +108,7 @@ impl From<Task> for node::Upkeep {
     }
 }
 
-/// Begins the work, unless it is under way.
+/// Starts the task, unless it is already running.
 pub async fn begin(State(state): State<Arc<HttpState>>, Path(task): Path<Task>) -> Response {
     answer(&Upkeep::from(state.probes.node().begin_upkeep(task.into())))
 }
@@ -115,7 +117,7 @@ pub async fn report(State(state): State<Arc<HttpState>>, Path(task): Path<Task>)
     match state.probes.node().upkeep(task.into()) {
         Some(report) => answer(&Upkeep::from(report)),
         None => {
-            let why = "this was not asked for since the server started; POST begins it";
+            let why = "this task has not run since the server started; start it with POST";
             refusal(StatusCode::NOT_FOUND, "NotFound", why)
         }
     }

@@ -1,6 +1,6 @@
-//! What handlers take from a request, and what they give back: JSON, refusals among it.
+//! Request extractors and response wrappers that use JSON, including for errors.
 //!
-//! Always true: a body that cannot be read is not quoted. It could hold a secret.
+//! Always true: an error never quotes an invalid body, because it could contain a secret.
 
 use axum::extract::{self, FromRequest, FromRequestParts, Request};
 use axum::http::StatusCode;
@@ -12,13 +12,13 @@ use serde::de::DeserializeOwned;
 
 use super::{answer, refusal};
 
-/// A body. An empty one stands for `{}`.
+/// A JSON body. An empty body is treated as `{}`.
 pub struct Json<T>(pub T);
 
 /// The query of a URL.
 pub struct Query<T>(pub T);
 
-/// What stands in the places of a path.
+/// Path parameters.
 pub struct Path<T>(pub T);
 
 fn invalid(words: &str) -> Response {
@@ -41,7 +41,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
         serde_json::from_slice(body).map(Json).map_err(|error| {
             let (line, column) = (error.line(), error.column());
             invalid(&format!(
-                "the body is not the JSON that this request takes, from line {line}, column {column}; /admin/v1/openapi.json has its fields"
+                "invalid JSON body for this request at line {line}, column {column}; see /admin/v1/openapi.json for the expected fields"
             ))
         })
     }
@@ -65,7 +65,7 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T>
         match extract::Path::from_request_parts(parts, state).await {
             Ok(extract::Path(path)) => Ok(Path(path)),
             Err(error) => {
-                let words = format!("there is nothing here: {}", error.body_text());
+                let words = format!("no such path: {}", error.body_text());
                 Err(refusal(StatusCode::NOT_FOUND, "NotFound", &words))
             }
         }

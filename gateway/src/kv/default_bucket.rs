@@ -15,7 +15,7 @@ pub async fn default_bucket(ctx: &OpContext, caller: &Caller) -> Result<DefaultB
     found.map_err(|error| match error {
         OpError::BucketTaken { bucket } => {
             let what = format!("your default bucket {bucket} belongs to another tenant");
-            Refused::new(Why::Denied, what).fix("name one of your own buckets: BUCKET/KEY")
+            Refused::new(Why::Denied, what).fix("specify one of your own buckets: BUCKET/KEY")
         }
         error => Refused::of(error, &"the default bucket"),
     })
@@ -46,7 +46,7 @@ pub async fn ensure_default_bucket(
 pub(super) async fn create_kv(ctx: &OpContext, caller: &Caller) -> Result<(), Refused> {
     if !ops::defaults_to_kv(caller) {
         let what = format!(
-            "there is no bucket {KV_BUCKET}, and only the default tenant creates it implicitly"
+            "bucket {KV_BUCKET} does not exist, and only the default tenant creates it implicitly"
         );
         let fix = format!("minikv bucket create {KV_BUCKET}, or use another bucket");
         return Err(Refused::new(Why::NoSuchBucket, what).fix(fix));

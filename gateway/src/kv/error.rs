@@ -1,6 +1,7 @@
-//! Why a call was refused, by what its client can do about it.
+//! Key-value errors, classified by what the client can do about them.
 //!
-//! Always true: a refused call changed nothing. `Why::Unknown` is the exception: its write may or may not have happened.
+//! Always true: a rejected call changed nothing. The exception is `Why::Unknown`, whose write may
+//! or may not have been applied.
 
 use std::fmt;
 
@@ -12,11 +13,11 @@ use crate::store::Revision;
 use crate::store::payload::PayloadError;
 use crate::tenancy::identity::NotConfirmed;
 
-/// What is under a key at the moment.
+/// The current state of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Current {
     Revision(Revision),
-    /// There is no such key.
+    /// The key does not exist.
     Absent,
     /// It could not be read, or the caller may not read it.
     NotTold,
@@ -26,37 +27,37 @@ pub enum Current {
 pub enum Why {
     NoSuchKey,
     NoSuchBucket,
-    /// A condition did not hold.
+    /// A condition failed.
     Condition(Current),
-    /// The client has this revision.
+    /// The client already has this revision.
     NotModified(Revision),
     Denied,
-    /// The request makes no sense, or asks for what there is not.
+    /// The request is malformed or unsupported.
     Invalid,
-    /// The client did not send what it had announced.
+    /// The body does not match what the client declared.
     Incomplete,
     TooLarge,
-    /// Events after the token are not kept any more.
+    /// Events after the token are no longer retained.
     TooOld,
-    /// The range begins behind the end of a value of this size.
+    /// The range starts after the end of a value of this size.
     Range(u64),
     /// The disk is full.
     NoRoom,
-    /// The quota of the bucket or tenant is used up.
+    /// The bucket's or tenant's quota is exceeded.
     Quota,
     /// Object lock protects the key.
     Locked,
-    /// The caller is to wait longer each time.
+    /// The caller should back off.
     SlowDown,
-    /// Nothing was done. The same call may succeed later.
+    /// Nothing was changed. The same call may succeed later.
     NotDone,
-    /// Nobody knows whether the write happened.
+    /// The write may or may not have been applied.
     Unknown,
     Damaged,
 }
 
 impl Why {
-    /// For programs.
+    /// The machine-readable error code.
     pub fn code(self) -> &'static str {
         match self {
             Why::NoSuchKey => "NoSuchKey",
@@ -83,9 +84,9 @@ impl Why {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refused {
     pub why: Why,
-    /// For people.
+    /// Human-readable description.
     pub message: String,
-    /// The command or parameter that helps.
+    /// The command or parameter that fixes the problem.
     pub fix: Option<String>,
 }
 
@@ -109,35 +110,35 @@ impl Refused {
         Refused::new(Why::Invalid, message)
     }
 
-    /// An error of an operation. `name`: the key, or the bucket if the call names no key.
+    /// Converts an operation's error. `name` is the key, or the bucket if the call has no key.
     pub fn of(error: OpError, name: &dyn fmt::Display) -> Refused {
         let message = error.to_string();
         match error {
             OpError::NoSuchKey { .. }
             | OpError::NoSuchVersion { .. }
             | OpError::MarkerAsked { .. } => {
-                Refused::new(Why::NoSuchKey, format!("there is no key {name}"))
+                Refused::new(Why::NoSuchKey, format!("key {name} does not exist"))
             }
             OpError::NoSuchBucket { bucket } => {
                 let refused =
-                    Refused::new(Why::NoSuchBucket, format!("there is no bucket {bucket}"));
+                    Refused::new(Why::NoSuchBucket, format!("bucket {bucket} does not exist"));
                 match bucket == KV_BUCKET {
-                    true => refused.fix("the first PUT of a key into it makes it"),
+                    true => refused.fix("the bucket is created by the first PUT of a key"),
                     false => refused.fix(format!("minikv bucket create {bucket}")),
                 }
             }
             OpError::Precondition { .. } => Refused::condition(name, Current::NotTold),
             OpError::Denied => {
-                let what = format!("you may not do this with {name}");
+                let what = format!("access denied to {name}");
                 Refused::new(Why::Denied, what)
-                    .fix("minikv policy explain --user NAME ACTION BUCKET/KEY tells why")
+                    .fix("run minikv policy explain --user NAME ACTION BUCKET/KEY to see why")
             }
             OpError::NotConfirmed(NotConfirmed::Kv(error)) => {
                 Refused::of(OpError::kv(error, "", ""), name)
             }
             OpError::NotConfirmed(_) => Refused::new(Why::Denied, message),
             OpError::Get(GetError::RangeOutside { size }) => {
-                let what = format!("the range begins behind the end: {name} has {size} bytes");
+                let what = format!("the range starts after the end of the value: {name} has {size} bytes");
                 Refused::new(Why::Range(size), what)
             }
             OpError::TooLarge(_) => Refused::new(Why::TooLarge, message)
@@ -152,9 +153,9 @@ impl Refused {
                 | ChecksumError::PayloadDiffers,
             ) => Refused::new(Why::Incomplete, message),
             OpError::TokenTooOld => Refused::new(Why::TooOld, message)
-                .fix("list the keys again, and go on from `watch` of that answer"),
+                .fix("list the keys again, and resume from the `watch` token in that response"),
             OpError::NoRoom(_) => {
-                Refused::new(Why::NoRoom, message).fix("delete something, or see: minikv status")
+                Refused::new(Why::NoRoom, message).fix("delete some data, or check minikv status")
             }
             OpError::QuotaExceeded => Refused::new(Why::Quota, message).fix("minikv quota ls"),
             OpError::Locked => Refused::new(Why::Locked, message),
@@ -168,12 +169,12 @@ impl Refused {
         }
     }
 
-    /// A condition on this key did not hold.
+    /// A condition on this key failed.
     pub fn condition(name: &dyn fmt::Display, current: Current) -> Refused {
         let message = match current {
             Current::Revision(revision) => format!("{name} has revision {revision} now"),
-            Current::Absent => format!("there is no key {name} now"),
-            Current::NotTold => format!("{name} is not as the condition says"),
+            Current::Absent => format!("key {name} does not exist"),
+            Current::NotTold => format!("{name} does not meet the condition"),
         };
         Refused::new(Why::Condition(current), message)
     }

@@ -1,16 +1,17 @@
-//! The key-value API: what each of its calls does.
+//! The key-value API's operations, independent of the protocol.
 //!
 //! ```text
 //!   http/kv ─┐
-//!            ├─> kv: plain requests and answers, errors by what a client can do ──> ops: the same operations as S3's
+//!            ├─> kv: plain requests and responses, errors classified for clients ──> ops: the same operations as S3's
 //!   grpc ────┘
 //! ```
 //! Always true:
-//! * a key `BUCKET/KEY` is the S3 object of that name; each sees the other's writes at once;
-//! * a revision names one write of a key and rises with every write, also across deletes;
-//! * an error says whether something was done.
+//! * the key `BUCKET/KEY` is the S3 object of that name, and each API sees the other's writes
+//!   immediately;
+//! * a revision identifies one write of a key and increases with every write, even across deletes;
+//! * an error says whether anything was changed.
 //!
-//! Elsewhere: who asks (`http/kv`), whether they may (`ops/door`).
+//! Elsewhere: authentication (`http/kv`), authorization (`ops/door`).
 
 mod default_bucket;
 mod error;

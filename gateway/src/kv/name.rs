@@ -5,7 +5,7 @@ use std::fmt;
 use super::{Refused, Why};
 use crate::tenancy::bucket::BucketRef;
 
-/// A key, with its bucket. Neither was looked up.
+/// A key and its bucket. Neither is known to exist.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct KeyName {
     pub bucket: String,
@@ -13,7 +13,7 @@ pub struct KeyName {
 }
 
 impl KeyName {
-    /// Reads `BUCKET/KEY`, as documents have it.
+    /// Parses `BUCKET/KEY`, the form used in documents.
     pub fn parse(text: &str) -> Result<KeyName, Refused> {
         match text.split_once('/') {
             Some((bucket, key)) if !bucket.is_empty() && !key.is_empty() => Ok(KeyName {
@@ -21,8 +21,8 @@ impl KeyName {
                 key: key.to_owned(),
             }),
             _ => {
-                let what = format!("`{text}` is no key: a key has the form BUCKET/KEY");
-                Err(Refused::new(Why::Invalid, what).fix("kv/my-key names my-key in bucket kv"))
+                let what = format!("`{text}` is not a valid key: expected BUCKET/KEY");
+                Err(Refused::new(Why::Invalid, what).fix("for example, kv/my-key is my-key in bucket kv"))
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Keys of a bucket in order, over all groups.
+//! Lists a bucket's keys in sorted order, across all groups.
 
 use bytes::Bytes;
 
@@ -10,48 +10,49 @@ use crate::tenancy::bucket::BucketRef;
 
 use super::{KeyName, Refused};
 
-/// Keys of a page, if the call does not say how many.
+/// The default page size.
 const USUAL_PAGE: u32 = 100;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Range {
     pub bucket: String,
-    /// Only keys that begin so.
+    /// Only keys with this prefix.
     pub prefix: String,
-    /// Only keys from this one on.
+    /// Start of the key range (inclusive).
     pub start: String,
-    /// Only keys before this one.
+    /// End of the key range (exclusive).
     pub end: Option<String>,
-    /// `next` of the page before; then `start` has no effect.
+    /// `next` from the previous page. If set, `start` is ignored.
     pub next: Option<String>,
     /// 1 to 1000.
     pub limit: Option<u32>,
     pub with_values: bool,
 }
 
-/// A key as it is now.
+/// The current state of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Item {
     pub name: KeyName,
     pub revision: Revision,
     pub size: u64,
-    /// None: nobody asked for it, or it is too long for an answer that holds several (over 1 MiB).
+    /// `None` if the value was not requested, or is too large for a multi-key response (over 1
+    /// MiB).
     pub value: Option<Bytes>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Page {
     pub items: Vec<Item>,
-    /// For the next page. None: there is no more.
+    /// The token for the next page. `None` on the last page.
     pub next: Option<String>,
-    /// Of a first page: events after it are those that the pages may lack (`Watch`).
+    /// Only on the first page: a `Watch` token for the changes that the pages may be missing.
     pub watch: Option<String>,
 }
 
 pub async fn range(ctx: &OpContext, caller: &Caller, range: Range) -> Result<Page, Refused> {
     let limit = range.limit.unwrap_or(USUAL_PAGE);
     if !(1..=MAX_PAGE).contains(&limit) {
-        let what = format!("limit is {limit}, and a page has 1 to {MAX_PAGE} keys");
+        let what = format!("limit must be between 1 and {MAX_PAGE}, but is {limit}");
         return Err(Refused::invalid(what).fix(format!("limit={MAX_PAGE}")));
     }
     let caller = &caller.saying(Said {
@@ -75,7 +76,7 @@ pub async fn range(ctx: &OpContext, caller: &Caller, range: Range) -> Result<Pag
     let reply = ops::range_objects(ctx, caller, request).await;
     let reply = reply.map_err(|error| match error {
         OpError::Token => Refused::invalid("`next` does not belong to this range")
-            .fix("send it with the bucket and prefix of the page that it came with"),
+            .fix("send it with the same bucket and prefix as the page that returned it"),
         error => Refused::of(error, &format_args!("bucket {}", range.bucket)),
     })?;
     let item = |line: RangeLine| Item {

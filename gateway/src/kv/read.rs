@@ -14,7 +14,7 @@ use super::{Current, KeyName, Refused, Why};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Get {
     pub name: KeyName,
-    /// The revision is the ETag that they compare.
+    /// These conditions compare the revision as the ETag.
     pub conditions: ReadConditions,
     pub range: Option<AskedRange>,
     pub if_range: Option<IfRange>,
@@ -44,17 +44,17 @@ impl Get {
     }
 }
 
-/// What is told of a key beside its bytes.
+/// A key's metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Head {
     pub revision: Revision,
-    /// Of the whole value.
+    /// The size of the whole value.
     pub size: u64,
     /// Ms since 1970.
     pub modified_ms: u64,
-    /// As they were sent with the value.
+    /// The headers that were sent with the value.
     pub headers: ContentHeaders,
-    /// Which bytes were asked for.
+    /// The requested byte range.
     pub plan: GetPlan,
 }
 
@@ -77,7 +77,7 @@ pub struct Found {
 }
 
 impl Found {
-    /// Its bytes, in memory.
+    /// Reads the bytes into memory.
     pub async fn collect(self, name: &KeyName) -> Result<Bytes, Refused> {
         let read = self.content.collect().await;
         read.map_err(|error| Refused::of(OpError::reading(error, &name.bucket, &name.key), name))
@@ -120,9 +120,9 @@ async fn refused(ctx: &OpContext, caller: &Caller, name: &KeyName, error: OpErro
     }
 }
 
-/// A condition on this key did not hold: what is there now?
+/// Builds the error for a failed condition, including the key's current state.
 pub(super) async fn failed_condition(ctx: &OpContext, caller: &Caller, name: &KeyName) -> Refused {
-    // On the heap, because it is rare.
+    // Boxed because this path is rare.
     let now = Box::pin(ops::head_object(
         ctx,
         caller,

@@ -1,4 +1,4 @@
-//! Reading several keys in one call. Each is shown as it is now, not all at one moment.
+//! Reads several keys in one call. Each read is current, but together they are not a snapshot.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -9,20 +9,21 @@ use crate::ops::{MAX_VALUE_BYTES, OpContext};
 
 use super::{Get, Item, KeyName, Refused, Why, get};
 
-/// Of one call.
+/// Maximum keys per call.
 pub const MAX_KEYS: usize = 1_000;
-/// Keys that are read at a time.
+/// Maximum concurrent reads.
 const AT_ONCE: usize = 16;
 
-/// Why several keys were not read.
+/// Why a multi-key read failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Unread {
-    /// `None`: no single key is to blame.
+    /// `None` if no single key caused the failure.
     pub name: Option<KeyName>,
     pub refused: Refused,
 }
 
-/// In the order of the names; `None`: there is no such key. `most`: bytes of all values. Those for which there is no room are left out.
+/// Returns items in the order of `names`, with `None` for missing keys. `most` limits the total
+/// size of the values; values that do not fit are omitted.
 pub async fn several(
     ctx: &OpContext,
     caller: &Caller,
@@ -31,7 +32,7 @@ pub async fn several(
 ) -> Result<Vec<Option<Item>>, Unread> {
     if names.len() > MAX_KEYS {
         let what = format!(
-            "a call reads {MAX_KEYS} keys, and this one names {}",
+            "a call can read at most {MAX_KEYS} keys, but this one has {}",
             names.len()
         );
         let refused = Refused::new(Why::TooLarge, what).fix("send several calls");
@@ -57,7 +58,7 @@ pub async fn several(
     Ok(items)
 }
 
-/// `taken`: bytes of the values so far.
+/// `taken` is the total size of the values so far.
 async fn one(
     ctx: &OpContext,
     caller: &Caller,

@@ -1,8 +1,8 @@
-//! Several keys in one call: all or nothing (`transact`), or each for itself (`batch`).
+//! Writes several keys in one call, atomically (`transact`) or independently (`batch`).
 //!
 //! Always true:
-//! * writes of the same key in a batch happen in the order of the call;
-//! * an error names the item that is to blame, if it is one.
+//! * writes to the same key in a batch are applied in request order;
+//! * an error identifies the item that caused it, if a single item did.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,9 +21,9 @@ use crate::ops::{
 };
 use crate::store::Revision;
 
-/// Writes of one batch.
+/// Maximum writes per batch.
 pub const MAX_BATCH: usize = 1_000;
-/// Keys of a batch that are written at a time: enough to share fsyncs, few enough to leave room for other calls.
+/// Concurrent keys per batch: enough to share fsyncs, but few enough not to starve other calls.
 const AT_ONCE: usize = 64;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,7 +42,7 @@ pub struct Write {
 pub enum Change {
     Put {
         value: Bytes,
-        /// Kept with the value.
+        /// Stored with the value.
         headers: ContentHeaders,
         /// As in `Put`.
         ttl: Option<Duration>,
@@ -51,7 +51,7 @@ pub enum Change {
 }
 
 impl Write {
-    /// As a call of its own. `None`: it is a delete.
+    /// The write as a standalone put. `None` for a delete.
     fn put(&self) -> Option<Put> {
         let Change::Put {
             value,
@@ -69,16 +69,16 @@ impl Write {
     }
 }
 
-/// Why a transaction was not done.
+/// Why a transaction failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failed {
-    /// `None`: no single item is to blame.
+    /// `None` if no single item caused the failure.
     pub item: Option<Item>,
     pub refused: Refused,
 }
 
-/// Does all writes if all checks hold, and otherwise nothing. Returns the revisions that the writes made, in order; `None`: a key was deleted
-/// without a trace.
+/// Applies all writes if all checks pass, and otherwise none. Returns the revision of each write in
+/// order, or `None` for a delete that left no marker.
 pub async fn transact(
     ctx: &OpContext,
     caller: &Caller,
@@ -86,9 +86,9 @@ pub async fn transact(
     writes: &[Write],
 ) -> Result<Vec<Option<Revision>>, Failed> {
     if checks.len() + writes.len() > MAX_ITEMS {
-        let what = format!("a transaction has up to {MAX_ITEMS} checks and writes");
+        let what = format!("a transaction can have at most {MAX_ITEMS} checks and writes");
         let refused =
-            Refused::new(Why::TooLarge, what).fix("_batch takes 1000 writes, each for itself");
+            Refused::new(Why::TooLarge, what).fix("use _batch for up to 1000 independent writes");
         return Err(Failed {
             item: None,
             refused,
@@ -151,17 +151,17 @@ fn key_write(write: &Write) -> KeyWrite {
     }
 }
 
-/// The revision that a write made. `None`: it deleted a key.
+/// The revision that a write created. `None` if it deleted a key.
 pub type Outcome = Result<Option<Revision>, Refused>;
 
-/// Does each write by itself: some may fail. Outcomes are in the order of the writes.
+/// Applies each write independently, so some may fail. Outcomes are in the order of the writes.
 pub async fn batch(
     ctx: &OpContext,
     caller: &Caller,
     writes: &[Write],
 ) -> Result<Vec<Outcome>, Refused> {
     if writes.len() > MAX_BATCH {
-        let what = format!("a batch has up to {MAX_BATCH} writes");
+        let what = format!("a batch can have at most {MAX_BATCH} writes");
         return Err(Refused::new(Why::TooLarge, what).fix("send several batches"));
     }
     let mut of_key: BTreeMap<&KeyName, Vec<usize>> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Times to live: how long they may be, and how people write them (`30s`, `7d`, `never`).
+//! Parses and validates times to live (`30s`, `7d`, `never`).
 
 use std::time::Duration;
 
@@ -8,13 +8,14 @@ use crate::object::span;
 /// A hundred years.
 const MOST: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-/// Refuses nothing and eternity: who reckoned wrong must not get a key that stays.
+/// Rejects zero and huge values, so that a client's miscalculation does not create a key that never
+/// expires.
 pub fn ttl_of_ms(ms: u64) -> Result<Duration, Refused> {
     let ttl = Duration::from_millis(ms);
     match is_ttl(ttl) {
         true => Ok(ttl),
         false => Err(Refused::invalid(format!(
-            "a time to live is 1 ms to 100 years, and not {ms} ms"
+            "a time to live must be between 1 ms and 100 years, but is {ms} ms"
         ))),
     }
 }
@@ -23,7 +24,7 @@ fn is_ttl(ttl: Duration) -> bool {
     !ttl.is_zero() && ttl <= MOST
 }
 
-/// `None`: `never`, the key stays.
+/// Returns `None` for `never`.
 pub fn parse_ttl(text: &str) -> Result<Option<Duration>, Refused> {
     if text == "never" {
         return Ok(None);
@@ -32,7 +33,7 @@ pub fn parse_ttl(text: &str) -> Result<Option<Duration>, Refused> {
         Some(ttl) => Ok(Some(ttl)),
         None => {
             let what = format!(
-                "`{}` is no time to live: a whole number with ms, s, m, h, d or w, or `never`",
+                "`{}` is not a valid time to live: use a whole number with ms, s, m, h, d or w, or `never`",
                 text.escape_debug()
             );
             Err(Refused::invalid(what).fix("ttl=30s"))
@@ -45,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_to_live_is_a_span_or_never() {
+    fn ttl_is_a_duration_or_never() {
         assert_eq!(parse_ttl("30s"), Ok(Some(Duration::from_secs(30))));
         assert_eq!(parse_ttl("never"), Ok(None));
         for text in ["", "30", "0s", "999999999999d"] {

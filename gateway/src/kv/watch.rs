@@ -1,14 +1,15 @@
-//! Changes of keys, as they come.
+//! Streams key changes.
 //!
 //! ```text
-//!   range ──> items, `watch` ──> events, each with a token ──> the connection breaks ──> go on after the last token
+//!   range ──> items, `watch` ──> events, each with a token ──> the connection breaks ──> resume after the last token
 //! ```
 //! Always true:
-//! * the events of a key come in their order, each at least once;
-//! * `previous` is the revision of the event before, or nothing if that has deleted the key for good: whoever sees another one there has
-//!   missed something;
-//! * a delete marker deletes the key, and removing the marker writes it again, with the revision that it had. What changes no value
-//!   is no event: tags, locks, versions that are not the newest.
+//! * a key's events arrive in order, each at least once;
+//! * `previous` is the revision of the preceding event, or absent if that event deleted the key
+//!   permanently. A client that sees any other value has missed an event;
+//! * a delete marker deletes the key, and removing the marker writes it again with its old
+//!   revision. Changes that do not affect the value (tags, locks, noncurrent versions) produce no
+//!   event.
 
 use crate::auth::caller::{Caller, Said};
 use crate::ops::{
@@ -19,14 +20,14 @@ use crate::tenancy::bucket::BucketRef;
 
 use super::{KeyName, Refused};
 
-/// In place of a token: only what happens from now on.
+/// A special token that requests only future changes.
 pub const NOW: &str = "now";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EventKind {
     Put,
     Delete,
-    /// Its time to live, or a lifecycle rule, has deleted it.
+    /// Deleted by its time to live or by a lifecycle rule.
     Expire,
 }
 
@@ -44,20 +45,20 @@ impl EventKind {
 pub struct Event {
     pub kind: EventKind,
     pub name: KeyName,
-    /// Of this change: a delete has one, too.
+    /// The revision of this change. Deletes have one too.
     pub revision: Revision,
-    /// None: there was no such key.
+    /// `None` if the key did not exist.
     pub previous: Option<Revision>,
-    /// To go on after this event.
+    /// The token to resume from after this event.
     pub token: String,
 }
 
-/// What comes next.
+/// The next page of events.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Events {
-    /// None: only the token is new.
+    /// Empty if only the token has advanced.
     pub events: Vec<Event>,
-    /// Behind all of them.
+    /// The position after all of these events.
     pub token: String,
 }
 
@@ -68,7 +69,8 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// `token`: that of a range or of an event, or `NOW`. `Why::TooOld`: events after it are not kept any more.
+    /// `token` comes from a range or an event, or is `NOW`. Fails with `Why::TooOld` if the events
+    /// after it are no longer retained.
     pub async fn begin(
         ctx: &OpContext,
         caller: &Caller,
@@ -77,8 +79,8 @@ impl Watch {
         token: &str,
     ) -> Result<Watch, Refused> {
         let no_token = || {
-            let what = "`watch` is no token of this API";
-            Refused::invalid(what).fix(format!("take it from a list of the keys, or watch={NOW}"))
+            let what = "`watch` is not a valid token";
+            Refused::invalid(what).fix(format!("use the token from a key listing, or watch={NOW}"))
         };
         let after = match token {
             NOW => None,
@@ -99,8 +101,9 @@ impl Watch {
         }
     }
 
-    /// The first page comes at once, later ones with events, or after 10 s without any. `None`: the server stops, or the caller's key has
-    /// ended; begin another one with the last token.
+    /// The first page is returned immediately, later ones when there are events or after 10 s
+    /// without any. `None` means that the server is shutting down or the caller's key is no longer
+    /// valid; start a new watch with the last token.
     pub async fn next(&mut self, ctx: &OpContext) -> Result<Option<Events>, Refused> {
         let next = self.watch.next(ctx).await;
         let next = next.map_err(|error| refused(error, &self.bucket))?;
@@ -118,7 +121,7 @@ fn refused(error: OpError, bucket: &str) -> Refused {
     Refused::of(error, &format_args!("bucket {bucket}"))
 }
 
-/// `None`: the value is as it was.
+/// `None` if the value did not change.
 fn event(bucket: &str, found: ObjectChange) -> Option<Event> {
     let ObjectChange {
         change,

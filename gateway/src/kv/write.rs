@@ -22,7 +22,7 @@ use super::default_bucket::create_kv;
 use super::read::failed_condition;
 use super::{KeyName, Refused};
 
-/// What must be under a key when it is written.
+/// The precondition on a key's current state for a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Replaces {
     #[default]
@@ -48,7 +48,7 @@ impl Replaces {
         conditions
     }
 
-    /// The same as headers of S3, for policies that ask for them.
+    /// The equivalent S3 headers, for policies with conditions on them.
     fn said(self) -> Said {
         let header = match self {
             Replaces::Anything => None,
@@ -65,18 +65,18 @@ impl Replaces {
 
 pub struct Put {
     pub name: KeyName,
-    /// Kept with the value.
+    /// Stored with the value.
     pub headers: ContentHeaders,
     pub replaces: Replaces,
-    /// The key is gone after this time, unless it is renewed or written.
+    /// The key expires after this time, unless it is renewed or overwritten.
     pub ttl: Option<Duration>,
     pub payload: Payload,
 }
 
 impl Put {
-    /// Whatever is under the key. The value is in memory.
+    /// An unconditional put of an in-memory value.
     pub fn of_value(name: KeyName, value: Bytes) -> Put {
-        // Where objects are locked, a write must have a checksum.
+        // Object lock requires writes to have a checksum.
         let checksum = (Algorithm::Crc64Nvme, Algorithm::Crc64Nvme.of(&value));
         let mut payload = Payload::from_bytes(value);
         payload.claims.checksum = Some(checksum);
@@ -89,13 +89,13 @@ impl Put {
         }
     }
 
-    /// The operation of S3 that does it.
+    /// The equivalent S3 operation.
     pub fn call(mut self) -> PutObject {
         let payload = std::mem::replace(&mut self.payload, Payload::from_pieces([]));
         self.call_with(payload)
     }
 
-    /// `payload`: its own one, or the same one at another try.
+    /// `payload` is this put's payload, on the first attempt or a retry.
     fn call_with(&self, payload: Payload) -> PutObject {
         PutObject {
             bucket: self.name.bucket(),
@@ -114,7 +114,7 @@ impl Put {
     }
 }
 
-/// Returns the revision that the key has now. The first key in bucket `kv` makes that bucket.
+/// Returns the key's new revision. The first write to bucket `kv` creates that bucket.
 pub async fn put(ctx: &OpContext, caller: &Caller, mut put: Put) -> Result<Revision, Refused> {
     let caller = &caller.saying(put.replaces.said());
     let payload = std::mem::replace(&mut put.payload, Payload::from_pieces([]));
@@ -143,11 +143,11 @@ pub async fn put(ctx: &OpContext, caller: &Caller, mut put: Put) -> Result<Revis
 pub struct Renew {
     pub name: KeyName,
     pub replaces: Replaces,
-    /// None: the key stays for ever.
+    /// `None` means that the key never expires.
     pub ttl: Option<Duration>,
 }
 
-/// Counts the time to live of a key anew. Its revision, which this returns, stays.
+/// Resets a key's time to live. Returns its revision, which does not change.
 pub async fn renew(ctx: &OpContext, caller: &Caller, renew: Renew) -> Result<Revision, Refused> {
     let caller = &caller.saying(renew.replaces.said());
     let call = RenewObject {
@@ -168,7 +168,8 @@ pub struct Delete {
     pub replaces: Replaces,
 }
 
-/// Succeeds if there is nothing to delete, unless the condition needs something. Returns the revision of the delete marker, if there is one.
+/// Succeeds if the key does not exist, unless the condition requires it. Returns the revision of
+/// the delete marker, if any.
 pub async fn delete(
     ctx: &OpContext,
     caller: &Caller,
@@ -183,7 +184,7 @@ pub async fn delete(
     };
     match ops::delete_object(ctx, caller, call).await {
         Ok(reply) => Ok(reply.revision),
-        // The first PUT makes it. Before that it counts as empty.
+        // The first PUT creates this bucket. Until then it is treated as empty.
         Err(OpError::NoSuchBucket { bucket })
             if (bucket == KV_BUCKET || bucket == ops::private_default_bucket(caller))
                 && delete.replaces == Replaces::Anything =>
@@ -202,7 +203,7 @@ pub(super) async fn refused(
     error: OpError,
 ) -> Refused {
     match error {
-        // S3 tells apart why `If-Match` fails; here a condition that does not hold is one thing.
+        // S3 distinguishes why `If-Match` failed; this API reports all failed conditions alike.
         OpError::Precondition { .. } | OpError::NoSuchKey { .. }
             if replaces != Replaces::Anything =>
         {

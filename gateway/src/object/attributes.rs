@@ -1,4 +1,4 @@
-//! GetObjectAttributes: which attributes are asked for, and which parts are on a page.
+//! GetObjectAttributes: parses the requested attributes and paginates parts.
 
 use super::checksum::Checksum;
 
@@ -56,11 +56,11 @@ pub struct ObjectPart {
 pub struct PartsPage {
     /// Number of parts of the object.
     pub total: u32,
-    /// Page size: as asked for, at most 1000.
+    /// The requested page size, at most 1000.
     pub max: u32,
     /// The page starts after this part.
     pub after: u32,
-    /// In order.
+    /// Sorted by part number.
     pub parts: Vec<ObjectPart>,
     /// There are more parts.
     pub truncated: bool,
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_parts_miss_nothing() {
+    fn paging_returns_every_part() {
         let part = |number| ObjectPart {
             number,
             size: 1,
@@ -116,6 +116,6 @@ mod tests {
             after = seen.last().copied().unwrap_or(0);
         }
         assert_eq!(seen, [1, 3, 7]);
-        assert!(!PartsPage::of(all(), 0, 0).truncated, "a page of nothing");
+        assert!(!PartsPage::of(all(), 0, 0).truncated, "an empty page is not truncated");
     }
 }

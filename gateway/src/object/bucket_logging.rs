@@ -1,4 +1,4 @@
-//! Server access logs of a bucket (PutBucketLogging): in which bucket they go, and under which keys.
+//! Server access logging for a bucket (PutBucketLogging): the target bucket and the key format.
 //!
 //! ```text
 //!   simple        PREFIX 2026-12-24-10-05-00-0123456789ABCDEF
@@ -18,13 +18,14 @@ pub struct BucketLogging {
 /// `TargetObjectKeyFormat`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum LogKeys {
-    /// As `Simple`. The setting did not say.
+    /// Not specified; behaves like `Simple`.
     #[default]
     Unsaid,
     Simple,
-    /// By the day of the requests. An object has requests of one day, and the time in its name is 00-00-00.
+    /// Partitioned by request date. An object contains one day's requests, and the time in its name
+    /// is 00-00-00.
     ByEventTime,
-    /// By the day on which the object was written.
+    /// Partitioned by the date on which the log object was written.
     ByDeliveryTime,
 }
 
@@ -35,23 +36,23 @@ pub(super) mod wire {
         pub target: String,
         #[prost(string, tag = "2")]
         pub prefix: String,
-        /// 0 not said, 1 simple, 2 by event time, 3 by delivery time.
+        /// 0 unspecified, 1 simple, 2 by event time, 3 by delivery time.
         #[prost(uint32, tag = "3")]
         pub keys: u32,
     }
 }
 
-/// The object that lines become.
+/// The object that a batch of log lines is written to.
 pub struct LogFile<'a> {
-    /// Number of the tenant that the logged bucket belongs to.
+    /// The account number of the tenant that owns the logged bucket.
     pub account: &'a str,
     pub region: &'a str,
     pub bucket: &'a str,
-    /// When its requests came, in seconds since 1970.
+    /// When its requests arrived, in seconds since 1970.
     pub events: u64,
-    /// Now.
+    /// The current time.
     pub delivered: u64,
-    /// No two objects share it.
+    /// Unique to this object.
     pub unique: u64,
 }
 
@@ -78,7 +79,7 @@ impl BucketLogging {
         key
     }
 
-    /// Requests of different numbers become different objects.
+    /// The partition of a request. Requests in different partitions go to different objects.
     pub fn part(&self, event: u64) -> u64 {
         match self.keys {
             LogKeys::ByEventTime => day(event),
@@ -131,7 +132,7 @@ mod tests {
 
     /// Tools find log objects by these names.
     #[test]
-    fn log_objects_have_the_names_that_aws_gives_them() {
+    fn log_object_names_match_aws() {
         let file = LogFile {
             account: "000000000001",
             region: "us-east-1",

@@ -22,7 +22,7 @@ use super::tags::{self, Tags};
 pub struct BucketSettings {
     pub tags: Tags,
     pub cors: Vec<CorsRule>,
-    /// The encryption of writes that ask for none.
+    /// The default encryption, for writes that do not specify any.
     pub encryption: Option<BucketDefault>,
     /// `BlockedEncryptionTypes`: whether new objects with SSE-C are rejected. `None`: it was not set.
     pub blocks_customer_keys: Option<bool>,
@@ -32,20 +32,20 @@ pub struct BucketSettings {
     pub lifecycle: Option<Lifecycle>,
     /// For new objects.
     pub compression: Option<Codec>,
-    /// In JSON, as it was put; it was valid then.
+    /// The JSON text as submitted. It was valid at that time.
     pub policy: Option<String>,
     pub logging: Option<BucketLogging>,
-    /// None: ACLs were never enabled, so no object has one.
+    /// `None` if ACLs were never enabled, in which case no object has one.
     pub ownership: Option<Ownership>,
-    /// Of the bucket itself. None: that which every bucket has at first.
+    /// The bucket's own ACL. `None` means the default ACL.
     pub acl: Option<Acl>,
-    /// Who is told of changes.
+    /// Event notification rules.
     pub notifications: Vec<notification::Rule>,
-    /// Which other store gets a copy.
+    /// Replication to other stores.
     pub replication: Option<Replication>,
 }
 
-/// The settings that decide who may use a bucket, and whether that is logged. The others stay encoded.
+/// The settings that control access to a bucket and its logging. The others are not decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AccessSettings {
     pub policy: Option<String>,
@@ -56,7 +56,7 @@ pub struct AccessSettings {
 }
 
 mod wire {
-    //! The bytes. Numbers are final.
+    //! The stored format. Field numbers must never change.
 
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Settings {
@@ -73,7 +73,7 @@ mod wire {
         pub no_ownership_controls: bool,
         #[prost(message, optional, tag = "20")]
         pub lifecycle: Option<super::lifecycle::wire::Rules>,
-        /// 1 LZ4, 2 zstd; 0: not.
+        /// 0 none, 1 LZ4, 2 zstd.
         #[prost(uint32, tag = "21")]
         pub compression: u32,
         #[prost(string, optional, tag = "22")]
@@ -199,7 +199,7 @@ impl AccessSettings {
         Ok(AccessSettings {
             public_access_block: block(stored.public_access_blocked, stored.public_access_block),
             policy: stored.policy,
-            // One that cannot be read keeps nobody out.
+            // An unreadable logging setting must not block access.
             logging: stored
                 .logging
                 .and_then(|logging| BucketLogging::of_wire(logging).ok()),
@@ -216,13 +216,13 @@ fn block(all: bool, some: Option<u32>) -> Option<PublicAccessBlock> {
     }
 }
 
-/// The settings that calls on objects need. Decoding them copies nothing large, and each setting is checked only when it is
-/// used: unreadable lifecycle rules fail no write.
+/// The settings that object operations need. Decoding copies nothing large, and each setting is
+/// validated only when it is used, so unreadable lifecycle rules never fail a write.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ObjectSettings(wire::ObjectSettings);
 
 impl ObjectSettings {
-    /// Of a new bucket.
+    /// The settings of a new bucket.
     pub const DEFAULT: ObjectSettings = ObjectSettings(wire::ObjectSettings {
         encryption: None,
         lifecycle: None,
@@ -235,7 +235,7 @@ impl ObjectSettings {
         Ok(ObjectSettings(stored))
     }
 
-    /// The encryption of writes that ask for none.
+    /// The default encryption, for writes that do not specify any.
     pub fn encryption(&self) -> Result<Option<BucketDefault>, RecordError> {
         let stored = self.0.encryption.clone();
         stored.map(BucketDefault::of_wire).transpose()
@@ -245,7 +245,7 @@ impl ObjectSettings {
         self.0.blocks_customer_keys
     }
 
-    /// What new objects are compressed with.
+    /// The codec for new objects.
     pub fn compression(&self) -> Result<Option<Codec>, RecordError> {
         codec(self.0.compression)
     }
@@ -306,9 +306,9 @@ mod tests {
         ObjectSettings::decode(bytes).unwrap()
     }
 
-    /// The format is final.
+    /// The format must never change.
     #[test]
-    fn the_bytes_of_settings_never_change() {
+    fn settings_encoding_is_stable() {
         assert_eq!(
             BucketSettings::decode(&[]).unwrap(),
             BucketSettings::default()
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_who_may_see_it_never_change() {
+    fn access_settings_encoding_is_stable() {
         let settings = BucketSettings {
             public_access_block: Some(PublicAccessBlock::ALL),
             no_ownership_controls: true,
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_blocked_encryption_types_never_change() {
+    fn blocked_encryption_types_encoding_is_stable() {
         let settings = BucketSettings {
             blocks_customer_keys: Some(true),
             ..BucketSettings::default()
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_access_logs_never_change() {
+    fn access_logging_encoding_is_stable() {
         use crate::object::bucket_logging::LogKeys;
         for (keys, bytes) in [
             (LogKeys::Unsaid, "d201060a016c120170"),
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_notifications_never_change() {
+    fn notification_encoding_is_stable() {
         let rule = notification::Rule {
             id: "r".into(),
             arn: "a".into(),
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_replication_never_change() {
+    fn replication_encoding_is_stable() {
         let rule = replication::Rule {
             id: "r".into(),
             priority: 3,
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_default_encryption_never_change() {
+    fn default_encryption_encoding_is_stable() {
         let settings = |method| BucketSettings {
             encryption: Some(BucketDefault {
                 method,
@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_compression_never_change() {
+    fn compression_encoding_is_stable() {
         for (codec, bytes) in [(Codec::Lz4, "a80101"), (Codec::Zstd, "a80102")] {
             let settings = BucketSettings {
                 compression: Some(codec),
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_ownership_and_acl_never_change() {
+    fn ownership_and_acl_encoding_is_stable() {
         let settings = BucketSettings {
             ownership: Some(Ownership::ObjectWriter),
             acl: Some(Acl::private("bob")),
@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_lifecycle_rules_never_change() {
+    fn lifecycle_rule_encoding_is_stable() {
         use crate::object::lifecycle::{Expiration, Filter, Form, Noncurrent, Rule};
         let rule = Rule {
             id: "r".into(),

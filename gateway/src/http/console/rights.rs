@@ -1,4 +1,5 @@
-//! What a session may do with a bucket, so that the page offers nothing else. The S3 port decides again.
+//! Lists the actions that a session may perform on a bucket, so that the console offers only those.
+//! The S3 port still authorizes each request.
 
 use std::sync::Arc;
 
@@ -38,7 +39,7 @@ const ACTIONS: [Action; 17] = [
 #[serde(deny_unknown_fields)]
 pub struct Where {
     bucket: String,
-    /// The folder that is shown.
+    /// The folder being displayed.
     #[serde(default)]
     prefix: String,
 }
@@ -57,7 +58,7 @@ pub async fn rights(
         Ok(caller) => caller,
         Err(refusal) => return session::refused(refusal),
     };
-    // Stands for every object there.
+    // A placeholder key that represents the objects under the prefix.
     let object = format!("{}object", place.prefix);
     let mut can = Vec::new();
     for action in ACTIONS {

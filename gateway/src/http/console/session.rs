@@ -1,15 +1,20 @@
-//! Who has signed in to the console.
+//! Console sessions.
 //!
 //! ```text
-//!   access key, secret key ── right? ── token (auth::bearer) = ........................|............
-//!                                                               cookie, unseen by scripts    proof, kept by the page, sent as a header
+//!   access key, secret key ── valid? ── token (auth::bearer) = ........................|............
+//!                                                               cookie, hidden from scripts  proof, kept by the page, sent as a header
 //! ```
-//! The two halves are a token again, which is good on this port and for the console alone; nothing is kept here. Always true:
-//! * neither half is good for anything without the other. Browsers send cookies to every port of a host, and for every page;
-//! * the header with the proof comes from pages of this origin only;
-//! * a session ends with its access key, and after 12 hours. Keys that are made in it last: whoever signed in has the secret, and could
-//!   have made them without the console;
-//! * a request of a session that is over is refused as `SessionEnded`, so that the page asks to sign in again.
+//! Together, the two halves form a token that is valid only on this port and only for the console.
+//! The server stores no session state.
+//!
+//! Always true:
+//! * neither half is usable without the other, because browsers send cookies to every port of a
+//!   host and for every page;
+//! * the proof header is accepted only from pages of this origin;
+//! * a session ends with its access key, or after 12 hours. Keys created in a session outlive it:
+//!   the user who signed in has the secret, and could have created them without the console;
+//! * a request from an expired session is rejected with `SessionEnded`, so that the page prompts
+//!   for a new sign-in.
 
 use std::sync::Arc;
 
@@ -33,7 +38,7 @@ use crate::http::{HttpState, kv, refusal};
 
 /// The header with the page's half of the token.
 const PROOF: &str = "x-minikv-console";
-/// Characters of that half: 132 bits of the signature. The cookie has the other 124.
+/// The length of that half: 132 bits of the signature. The cookie has the other 124.
 const PROOF_CHARS: usize = 22;
 const SECONDS: u64 = 12 * 3600;
 
@@ -42,11 +47,11 @@ fn denied(words: &str) -> Refused {
 }
 
 pub fn ended() -> Refused {
-    let words = "nobody is signed in to the console here, or not any more: sign in again";
+    let words = "you are not signed in to the console, or your session has ended; sign in again";
     ("SessionEnded", words.to_owned())
 }
 
-/// Cookies do not know ports: two servers on one machine need two names.
+/// Cookies are not scoped by port, so two servers on one machine need different names.
 fn cookie_name(headers: &HeaderMap) -> String {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
     let port = host.and_then(|host| host.rsplit_once(':'));
@@ -54,7 +59,7 @@ fn cookie_name(headers: &HeaderMap) -> String {
     port.map_or("minikv".to_owned(), |port| format!("minikv-{port}"))
 }
 
-/// The token of a request by the console's page. `None`: it is by something else.
+/// The token of a request from the console. `None` if the request is from another client.
 pub fn token(parts: &Parts) -> Result<Option<Zeroizing<String>>, Refused> {
     let headers = &parts.headers;
     let Some(proof) = headers.get(PROOF) else {
@@ -62,7 +67,7 @@ pub fn token(parts: &Parts) -> Result<Option<Zeroizing<String>>, Refused> {
     };
     if headers.contains_key(AUTHORIZATION) {
         return Err(denied(
-            "a request has a session of the console or an authorization, not both",
+            "a request cannot have both a console session and an Authorization header",
         ));
     }
     own_page(parts)?;
@@ -82,32 +87,31 @@ fn cookie(headers: &HeaderMap) -> Option<&str> {
     })
 }
 
-/// The access key whose session a request of the page names. Nothing is verified.
+/// The access key that a console request claims. It is not verified.
 pub fn claimed_key(headers: &HeaderMap) -> Option<String> {
     headers.get(PROOF)?;
     bearer::claimed_key(cookie(headers)?)
 }
 
-/// The access key with which somebody wanted to sign in, as an extension of the answer that refuses it.
+/// The access key of a failed sign-in, stored as an extension of the error response.
 #[derive(Clone)]
 pub struct Claimed(pub String);
 
-/// Refuses requests that a page of another origin could have caused.
+/// Rejects requests that a page from another origin could have caused.
 fn own_page(parts: &Parts) -> Result<(), Refused> {
-    // Browsers send it with everything but reads.
+    // Browsers send Origin with all requests except reads.
     let is_read = matches!(parts.method, Method::GET | Method::HEAD);
     let is_named = is_read || parts.headers.contains_key(ORIGIN);
     if is_named && kv::refuse_other_origins(&parts.headers).is_ok() {
         return Ok(());
     }
-    let words = "only the console's own page may ask for this. If it is that page, a proxy changes the Host header: let it pass the one of \
-                 the browser on";
+    let words = "only the console itself may send this request. If it did, a proxy is rewriting the Host header; configure the proxy to forward the browser's Host header";
     Err(("ForeignOrigin", words.to_owned()))
 }
 
-/// Who asks, as pages of the console do.
+/// Authenticates a request from the console.
 pub async fn caller(state: &HttpState, parts: &Parts) -> Result<Caller, Refused> {
-    let token = token(parts)?.ok_or_else(|| denied("this is for the console's page alone"))?;
+    let token = token(parts)?.ok_or_else(|| denied("this endpoint is only for the console"))?;
     let query = canonical::query_pairs(parts.uri.query().unwrap_or_default());
     let query = query.map_err(|cause| ("InvalidURI", cause.to_string()))?;
     let now = access::now();
@@ -126,15 +130,15 @@ pub fn refused((code, words): Refused) -> Response {
     refusal(status, code, &words)
 }
 
-/// What the page shows first.
+/// The console's initial state.
 #[derive(Serialize)]
 struct Shown {
     /// Where the browser finds the S3 port.
     s3: Option<String>,
-    /// Whether a secret is taken here.
+    /// Whether a secret key is accepted over this connection.
     private: bool,
     session: Option<Session>,
-    /// Told once, when somebody signs in.
+    /// Returned only once, at sign-in.
     #[serde(skip_serializing_if = "Option::is_none")]
     proof: Option<String>,
 }
@@ -143,7 +147,7 @@ struct Shown {
 struct Session {
     access_key: String,
     user: String,
-    /// Of its tenant: users of two tenants may have one name.
+    /// The tenant's account number. Users in different tenants can have the same name.
     account: String,
     root: bool,
     /// In seconds since 1970.
@@ -156,7 +160,7 @@ struct Session {
     cluster: bool,
 }
 
-/// What pages of the console need, besides what is done to buckets.
+/// The actions that console pages depend on, other than those on individual buckets.
 const ACTIONS: [Action; 10] = [
     Action::ListAllMyBuckets,
     Action::CreateBucket,
@@ -220,7 +224,7 @@ pub async fn show(State(state): State<Arc<HttpState>>, parts: Parts) -> Response
     Json(shown(&state, &parts, session)).into_response()
 }
 
-/// An access key with its secret. It has no `Debug`.
+/// An access key and its secret. Deliberately does not implement `Debug`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Credentials {
@@ -258,15 +262,14 @@ async fn let_in(
     own_page(parts)?;
     if !state.gate.is_private(parts) {
         return Err(denied(
-            "a secret key is taken over https or from this machine alone, because others can read it on its way: start the server with \
-             --tls auto, or open the console through ssh -L 9001:localhost:9001 -L 9000:localhost:9000 SERVER",
+            "secret keys are accepted only over HTTPS or from this machine, because they could be intercepted; start the server with --tls auto, or open the console through ssh -L 9001:localhost:9001 -L 9000:localhost:9000 SERVER",
         ));
     }
     let (access_key, secret) = (given.access_key.as_str(), given.secret_key.as_str());
     let identities = state.operations.identities();
     let who = identities.verify(|keys| basic::check(access_key, secret, keys));
     let who = who.await.map_err(|cause| match cause {
-        // The same for both, as nobody has to know which keys there are.
+        // Use the same error for both, so that it does not reveal which keys exist.
         AuthError::UnknownKey(_) | AuthError::Signature => (
             "SignInFailed",
             "Incorrect access key or secret key.".to_owned(),
@@ -314,7 +317,8 @@ fn set_cookie(
     Ok(cookie)
 }
 
-/// The token stays good until its time is over, for whoever has both halves. The page forgets its own.
+/// Clears the cookie; the page discards its half. The token remains valid until it expires for a
+/// client that has both halves.
 pub async fn sign_out(State(state): State<Arc<HttpState>>, parts: Parts) -> Response {
     let cookie = own_page(&parts).and_then(|()| set_cookie(&state, &parts, "", 0));
     let mut response = match cookie {
@@ -347,7 +351,7 @@ mod tests {
     const COOKIE: (&str, &str) = ("cookie", "a=b; minikv-9001=AB; minikv-9101=XY");
 
     #[test]
-    fn a_session_needs_its_cookie_its_proof_and_its_own_page() {
+    fn session_requires_cookie_proof_and_same_origin() {
         let token = |method, headers: &[_]| {
             let found = token(&parts(method, headers));
             found
@@ -357,7 +361,7 @@ mod tests {
         let whole = Ok(Some("ABCD".to_owned()));
         assert_eq!(token("GET", &[HOST, COOKIE, HALF]), whole);
         assert_eq!(token("POST", &[HOST, COOKIE, HALF, OWN]), whole);
-        // A browser sends the cookie by itself.
+        // A browser sends the cookie automatically.
         assert_eq!(token("GET", &[HOST, COOKIE]), Ok(None));
         assert_eq!(token("GET", &[HOST, HALF]), Err("SessionEnded"));
         assert_eq!(token("POST", &[HOST, COOKIE, HALF]), Err("ForeignOrigin"));
@@ -368,7 +372,7 @@ mod tests {
                 assert_eq!(asked, Err("ForeignOrigin"), "{other}");
             }
         }
-        // Signed out: the cookie is there and empty.
+        // After sign-out, the cookie is present but empty.
         let gone = ("cookie", "minikv-9001=");
         assert_eq!(token("GET", &[HOST, gone, HALF]), Err("SessionEnded"));
         let two = ("authorization", "Bearer ABCD");

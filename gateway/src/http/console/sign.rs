@@ -1,8 +1,11 @@
-//! Requests to the S3 port, signed for whoever has signed in. The page sends them itself, so what it uploads and shows does not pass here.
+//! Presigns S3 requests for the signed-in user. The browser sends them directly, so uploads and
+//! downloads do not pass through this port.
 //!
 //! Always true:
-//! * a signature is that of the session's own access key, so the S3 port allows what that key may do, at that moment, and ends it with the key;
-//! * what is signed for longer than the page needs is a link to read one object, and stands in the audit trail.
+//! * requests are signed with the session's own access key, so the S3 port applies that key's
+//!   current permissions, and the signature stops working when the key does;
+//! * the only long-lived signatures are links to read one object, and they are recorded in the
+//!   audit trail.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,18 +24,18 @@ use crate::http::access::{self, Administrator};
 use crate::http::wire::{Json, Path, Query};
 use crate::http::{HttpState, refusal};
 
-/// For what the page does itself. An upload waits for others before it.
+/// Validity of the console's own requests. An upload may be queued behind others.
 const SECONDS: u64 = 15 * 60;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Wanted {
     method: String,
-    /// Empty: the request is about all buckets.
+    /// Empty for a service-level request.
     bucket: String,
     key: String,
     query: BTreeMap<String, String>,
-    /// `x-amz-…`, which the request must have as they are here.
+    /// `x-amz-…` headers that the request must send with exactly these values.
     headers: BTreeMap<String, String>,
 }
 
@@ -69,12 +72,12 @@ pub async fn sign(
 pub struct Lasting {
     seconds: u64,
     version: Option<String>,
-    /// The browser saves it instead of showing it.
+    /// Makes the browser save the object instead of displaying it.
     #[serde(default)]
     download: bool,
 }
 
-/// A link with which everybody can read an object.
+/// Creates a link that anyone can use to read an object.
 pub async fn link(
     State(state): State<Arc<HttpState>>,
     Path((bucket, key)): Path<(String, String)>,
@@ -86,7 +89,7 @@ pub async fn link(
         Err(refusal) => return session::refused(refusal),
     };
     if !(1..=MAX_EXPIRES).contains(&lasting.seconds) {
-        return invalid("a link lasts from a second to 7 days (604800 seconds)");
+        return invalid("a link must be valid for between 1 second and 7 days (604800 seconds)");
     }
     let mut query = BTreeMap::new();
     query.extend(lasting.version.map(|id| ("versionId".to_owned(), id)));
@@ -121,7 +124,7 @@ async fn signed(
     let host = host.and_then(|host| host.to_str().ok());
     let console = state.console.as_ref();
     let Some(s3) = host.and_then(|host| console?.s3.beside(host)) else {
-        return invalid("the Host header names no host");
+        return invalid("the Host header is missing or invalid");
     };
     let request = match request(wanted, &s3) {
         Ok(request) => request,
@@ -131,7 +134,7 @@ async fn signed(
     let key = match key.await {
         Ok(Some(key)) => key,
         Ok(None) => {
-            let words = "the access key of this session is gone".to_owned();
+            let words = "this session's access key no longer exists".to_owned();
             return session::refused(("InvalidAccessKeyId", words));
         }
         Err(error) => return session::refused(("ServiceUnavailable", error.to_string())),
@@ -146,9 +149,9 @@ async fn signed(
     }
 }
 
-/// The request to sign. The error says what cannot be one.
+/// Builds the request to sign. The error says which part is invalid.
 fn request(wanted: &Wanted, s3: &str) -> Result<Parts, String> {
-    let method: Method = wanted.method.parse().map_err(|_| "no method".to_owned())?;
+    let method: Method = wanted.method.parse().map_err(|_| "invalid method".to_owned())?;
     let mut uri = format!("/{}", encode(&wanted.bucket, false));
     if !wanted.key.is_empty() {
         uri.push('/');
@@ -163,12 +166,12 @@ fn request(wanted: &Wanted, s3: &str) -> Result<Parts, String> {
     let request = request.header(header::HOST, authority).body(());
     let (mut parts, ()) = request.map_err(|error| error.to_string())?.into_parts();
     for (name, value) in &wanted.headers {
-        let name: HeaderName = name.parse().map_err(|_| format!("{name} is no header"))?;
+        let name: HeaderName = name.parse().map_err(|_| format!("{name} is not a valid header name"))?;
         if !name.as_str().starts_with("x-amz-") {
-            return Err(format!("{name} needs no signature"));
+            return Err(format!("{name} is not an x-amz- header and does not need to be signed"));
         }
         let value = HeaderValue::from_str(value);
-        let value = value.map_err(|_| format!("{name} has a value that no header can have"))?;
+        let value = value.map_err(|_| format!("{name} has an invalid header value"))?;
         parts.headers.insert(name, value);
     }
     Ok(parts)

@@ -1,14 +1,16 @@
-//! `--kv-addr`: the REST calls of the first minikv, without a key and without a bucket.
+//! `--kv-addr`: the REST API of the original minikv, with no authentication and no bucket in the
+//! path.
 //!
 //! ```text
 //!   curl -X PUT localhost:5000/my-key -d hi     is     PUT /kv/v1/kv/my-key
 //! ```
 //! Always true:
 //! * it reaches only the default bucket of the default tenant, which is `kv` unless another tenant owns that name;
-//! * it answers this machine alone: the port listens there (`config::check`), a request that a proxy passes on is refused, and so is one
-//!   whose Host header has another name, as that of a page that has its own name resolved to 127.0.0.1 (DNS rebinding).
+//! * it serves only this machine: the port listens on loopback (`config::check`), and it rejects
+//!   proxied requests and requests whose Host header has another name, such as a site that resolves
+//!   its own name to 127.0.0.1 (DNS rebinding).
 //!
-//! Elsewhere: answering the call, as any other of the API (`http/kv`).
+//! Elsewhere: serving the rewritten request, like any other key-value call (`http/kv`).
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -25,24 +27,24 @@ use crate::kv;
 use crate::object::name::KV_BUCKET;
 use crate::ops::OpContext;
 
-/// The type that `curl -d` and `--data-binary` send by themselves. It says nothing of the value.
+/// The default content type of `curl -d` and `--data-binary`. It says nothing about the value.
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// Who asks through this port, as an extension of the request.
+/// The principal for requests on this port, stored as a request extension.
 #[derive(Clone)]
 pub(super) struct Here(pub Arc<Principal>);
 
 static WHO: LazyLock<Arc<Principal>> =
     LazyLock::new(|| Arc::new(Principal::tenant_admin("kv-addr", DEFAULT_TENANT)));
 
-/// The call that a request stands for, in the default bucket.
+/// Rewrites a request to the equivalent API call in the default bucket.
 pub async fn in_default_bucket<B>(
     ops: &OpContext,
     request: Request<B>,
     peer: SocketAddr,
 ) -> Result<Request<B>, Refusal> {
     let mut call = as_call(request, peer)?;
-    // Before anything is created.
+    // Check this before anything is created.
     refuse_other_origins(call.headers())?;
     let caller = Caller::alone(Principal::clone(&WHO));
     let bucket = if call.method() == Method::PUT {
@@ -61,11 +63,11 @@ pub async fn in_default_bucket<B>(
     Ok(call)
 }
 
-/// The call that a request stands for, in bucket `kv`.
+/// Rewrites a request to the equivalent API call in bucket `kv`.
 pub fn as_call<B>(mut request: Request<B>, peer: SocketAddr) -> Result<Request<B>, Refusal> {
     let headers = request.headers();
     if !is_local(peer, headers) || !names_this_machine(headers) {
-        let what = "this port answers requests from this machine to localhost only";
+        let what = "this port only accepts requests to localhost from this machine";
         return Err(Refusal::denied("AccessDenied", what)
             .fix("use the HTTP port, with a key: /kv/v1/kv/KEY"));
     }
@@ -73,7 +75,7 @@ pub fn as_call<B>(mut request: Request<B>, peer: SocketAddr) -> Result<Request<B
     let path = path.map_or("/", |path| path.as_str());
     let key = path.strip_prefix('/').unwrap_or(path);
     if key.is_empty() || key.starts_with('?') {
-        let what = "the path is the key, and this one is empty";
+        let what = "the key is missing from the path";
         let fix = "curl -X PUT localhost:PORT/my-key -d hi";
         return Err(Refusal::invalid(what).fix(fix));
     }
@@ -103,19 +105,19 @@ mod tests {
     }
 
     #[test]
-    fn a_path_is_a_key_of_bucket_kv() {
+    fn path_maps_to_a_key_in_bucket_kv() {
         let here = [("host", "localhost:5000")];
         let of = |uri| path(uri, "127.0.0.1:1", &here);
         assert_eq!(of("/my-key").unwrap(), "/kv/v1/kv/my-key");
         assert_eq!(of("/a/b%20c?ttl=30s").unwrap(), "/kv/v1/kv/a/b%20c?ttl=30s");
-        // It stays a key, whatever it looks like.
+        // The path is always treated as a key, whatever it looks like.
         assert_eq!(of("/../photos/a").unwrap(), "/kv/v1/kv/../photos/a");
         assert_eq!(of("/"), None);
         assert_eq!(of("/?limit=1"), None);
     }
 
     #[test]
-    fn nobody_elsewhere_gets_in() {
+    fn non_local_requests_are_rejected() {
         let (here, there) = ("127.0.0.1:1", "10.0.0.7:1");
         let host = ("host", "localhost:5000");
         assert!(path("/a", here, &[host]).is_some());

@@ -1,6 +1,7 @@
-//! Answers: items, values with their headers, refusals.
+//! Responses: items, values with their headers, and errors.
 //!
-//! Always true: a value has no rights on this origin, which has an admin API, if a browser shows it as a page.
+//! Always true: a value that a browser displays as a page has no privileges on this origin, which
+//! has an admin API.
 
 use axum::body::Body;
 use axum::http::header::{
@@ -22,24 +23,24 @@ use crate::object::dates;
 use crate::object::etag::quoted;
 use crate::store::Content;
 
-/// A key as it is now.
+/// The current state of a key.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "KeyValue")]
 pub struct Item {
     /// `BUCKET/KEY`.
     pub key: String,
-    /// Not there if there is no such key.
+    /// Absent if the key does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
-    /// Only if there is no such key: false.
+    /// False if the key does not exist; otherwise absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub present: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
-    /// If it is UTF-8.
+    /// The value, if it is valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
-    /// Otherwise, in base64.
+    /// The value in base64, if it is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value64: Option<String>,
 }
@@ -61,7 +62,7 @@ impl Item {
         }
     }
 
-    /// There is no such key.
+    /// An item for a key that does not exist.
     pub fn absent(key: String) -> Item {
         Item {
             key,
@@ -74,7 +75,7 @@ impl Item {
     }
 }
 
-/// Headers that cannot be written are left out: what was stored may be any text.
+/// Skips invalid header values, because stored metadata can be any text.
 pub fn set(headers: &mut HeaderMap, name: HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
         headers.insert(name, value);
@@ -92,7 +93,7 @@ pub fn json<T: Serialize>(value: &T) -> Result<Response, Refusal> {
     Ok(response)
 }
 
-/// All but the bytes.
+/// Builds the response without its body.
 pub fn head_of(head: &Head) -> Response {
     let mut response = Response::default();
     let headers = response.headers_mut();
@@ -139,7 +140,7 @@ fn body_of(content: Content) -> Body {
     }
 }
 
-/// An error answer.
+/// An error response.
 #[derive(Debug)]
 pub struct Refusal {
     pub status: StatusCode,
@@ -171,7 +172,7 @@ impl Refusal {
         Refused::invalid(message).into()
     }
 
-    /// Of a key, signature or token.
+    /// Converts an error about a key, signature or token.
     pub fn of_auth((code, message): (&'static str, String)) -> Refusal {
         match code {
             "ServiceUnavailable" => Refused::new(Why::NotDone, message).into(),
@@ -184,7 +185,7 @@ impl Refusal {
         self
     }
 
-    /// Names the item of the document that is to blame.
+    /// Identifies the item in the document that caused the error.
     pub fn at(mut self, item: String) -> Refusal {
         self.said.at = Some(item);
         self
@@ -202,7 +203,7 @@ impl Refusal {
         seconds.parse().ok()
     }
 
-    /// For an answer that has several of them.
+    /// The error body, for a response that contains several errors.
     pub fn said(self) -> Said {
         *self.said
     }

@@ -1,17 +1,18 @@
-//! Who asks for a key, and how the body of the request is verified.
+//! Authenticates key-value requests, and determines how their bodies are verified.
 //!
 //! ```text
-//!   Basic             access key and secret key, over https or on this machine alone
-//!   Bearer            a token of `minikv access-key token`, there too
-//!   cookie            a session of the console, there too
-//!   AWS4-HMAC-SHA256  a signature for the service `minikv`, anywhere; also of temporary credentials
-//!   nothing           somebody without rights of its own: a bucket's policy may let everybody in
+//!   Basic             access key and secret key, only over HTTPS or from this machine
+//!   Bearer            a token from `minikv access-key token`, same restriction
+//!   cookie            a console session, same restriction
+//!   AWS4-HMAC-SHA256  a signature for the service `minikv`, from anywhere; temporary credentials work too
+//!   nothing           an anonymous user: a bucket policy may allow public access
 //! ```
 //! Always true:
-//! * nobody is asked for a name and password (`WWW-Authenticate`): a browser would remember them, and send them for any page;
-//! * a web page of another origin is refused, whoever it says to be.
+//! * the server never prompts for credentials (`WWW-Authenticate`), because a browser would cache
+//!   them and send them for any page;
+//! * a request from a web page of another origin is rejected, regardless of its credentials.
 //!
-//! Elsewhere: whether the caller may do it (`ops/door`).
+//! Elsewhere: authorization (`ops/door`).
 
 use std::sync::Arc;
 
@@ -35,7 +36,7 @@ use crate::http::body::Upload;
 use crate::http::console::session;
 use crate::object::checksum::Claims;
 
-/// A caller, and what it has said of the body.
+/// A caller and the checksums that it claims for the body.
 pub struct Asker {
     pub caller: Caller,
     pub claims: Claims,
@@ -58,7 +59,8 @@ impl Proven {
     }
 }
 
-/// `upload`: the body, if a signature can cover it. gRPC has none: its clients cannot sign.
+/// `upload` is the body, if a signature can cover it. It is `None` for gRPC, whose clients cannot
+/// sign.
 pub async fn ask(
     state: &HttpState,
     parts: &Parts,
@@ -109,7 +111,7 @@ fn without_secrets(headers: &HeaderMap) -> HeaderMap {
     headers
 }
 
-/// A page of another site could otherwise use what a browser, or the machine that it runs on, may do here.
+/// Otherwise another site's page could abuse the access that the browser or its machine has here.
 pub(in crate::http) fn refuse_other_origins(headers: &HeaderMap) -> Result<(), Refusal> {
     let Some(origin) = headers.get(ORIGIN) else {
         return Ok(());
@@ -125,7 +127,7 @@ pub(in crate::http) fn refuse_other_origins(headers: &HeaderMap) -> Result<(), R
         _ => {
             let what = "web pages of other origins may not use this API";
             Err(Refusal::denied("ForeignOrigin", what)
-                .fix("ask from a program, or let the page use the S3 port: cors-origins"))
+                .fix("send the request from a program, or have the page use the S3 port (see cors-origins)"))
         }
     }
 }
@@ -153,20 +155,19 @@ async fn prove(
     let gate = &state.gate;
     if let Some(credentials) = basic::of_headers(&parts.headers) {
         if !gate.is_private(parts) {
-            let what = "a secret key is taken over https or from this machine alone, because others can read it on its way; whoever \
-                        was there has read it now";
+            let what = "secret keys are accepted only over HTTPS or from this machine, because they could be intercepted; this one may now be compromised";
             return Err(Refusal::denied("AccessDenied", what)
-                .fix("start the server with --tls auto, or sign the request; and: minikv access-key rotate KEY"));
+                .fix("start the server with --tls auto, or sign the request; then run minikv access-key rotate KEY"));
         }
         let identities = state.operations.identities();
         let who = identities.verify(|keys| basic::authenticate(credentials, keys));
         let who = who.await.map_err(|cause| match cause {
             AuthError::UnknownKey(key) => {
-                let what = format!("there is no access key {}", access_key::beginning(&key));
+                let what = format!("access key {} does not exist", access_key::beginning(&key));
                 Refusal::denied("InvalidAccessKeyId", what).fix("minikv access-key ls")
             }
             AuthError::Signature => {
-                let what = "the secret key is not that of this access key";
+                let what = "incorrect secret key for this access key";
                 Refusal::denied("SignatureDoesNotMatch", what)
                     .fix("curl -u $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY")
             }
@@ -180,7 +181,7 @@ async fn prove(
         return Ok(Proven::by_secret(who.map_err(Refusal::of_auth)?));
     }
     let Some(upload) = upload else {
-        let what = "gRPC takes an access key with its secret (Basic) or a token (Bearer), and no signature";
+        let what = "gRPC accepts an access key with its secret (Basic) or a token (Bearer), but not a signature";
         return Err(Refusal::denied("AccessDenied", what).fix("minikv access-key token"));
     };
     let proof = verify(state, parts, query, upload, now).await?;
@@ -188,7 +189,7 @@ async fn prove(
         Payload::Sha256(hash) => Some(hash),
         Payload::Unsigned => None,
         Payload::SignedChunks { .. } | Payload::UnsignedChunks => {
-            let what = "bodies in aws-chunked framing are for the S3 port";
+            let what = "aws-chunked bodies are supported only on the S3 port";
             return Err(Refusal::invalid(what).fix("x-amz-content-sha256: UNSIGNED-PAYLOAD"));
         }
     };
@@ -206,7 +207,7 @@ async fn prove(
     })
 }
 
-/// Verifies a signature of Version 4.
+/// Verifies a Signature Version 4 request.
 async fn verify(
     state: &HttpState,
     parts: &Parts,
@@ -237,7 +238,7 @@ async fn verify(
             let body = upload.take_whole(MAX_DOCUMENT).await;
             let body = body.map_err(|error| Refusal::invalid(error.to_string()))?;
             let body = body.ok_or_else(|| {
-                let what = "the signature covers a body of more than 1 MiB, whose hash the request does not tell";
+                let what = "a signed body larger than 1 MiB requires the x-amz-content-sha256 header";
                 Refusal::invalid(what).fix("x-amz-content-sha256: UNSIGNED-PAYLOAD")
             })?;
             let check =
@@ -254,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_pages_of_this_server_may_ask() {
+    fn only_same_origin_pages_are_allowed() {
         let may = |origin: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(HOST, "localhost:9001".parse().unwrap());

@@ -3,18 +3,19 @@
 //! ```text
 //!   GET, HEAD, PUT, DELETE /kv/v1/BUCKET/KEY      one key; its revision is the ETag
 //!   PATCH /kv/v1/BUCKET/KEY?ttl=                  renews its time to live
-//!   GET /kv/v1/BUCKET?prefix=                     keys in order
-//!   GET /kv/v1/BUCKET?watch=                      changes as they come (`watch`)
+//!   GET /kv/v1/BUCKET?prefix=                     keys in sorted order
+//!   GET /kv/v1/BUCKET?watch=                      a stream of changes (`watch`)
 //!   POST /kv/v1/_get                              several keys
 //!   POST /kv/v1/_txn, /kv/v1/_batch               writes of several keys (`transact`)
 //! ```
-//! A handler reads as its call does: who asks (`caller`), what for (`request`), the call (`crate::kv`), the answer (`answer`).
+//! Each handler has the same steps: authenticate (`caller`), parse (`request`), execute
+//! (`crate::kv`), respond (`answer`).
 //!
 //! Always true:
-//! * a parameter or header that would change what is done, and is not known, is refused;
-//! * values are streamed; documents have at most 1 MiB, those with values 16 MiB.
+//! * an unknown parameter or header that could change the operation is rejected;
+//! * values are streamed; JSON documents are limited to 1 MiB, or 16 MiB if they contain values.
 //!
-//! Elsewhere: places, measuring and the audit trail (`serve/kv_port`).
+//! Elsewhere: admission, metrics and the audit trail (`serve/kv_port`).
 
 pub mod alias;
 mod answer;
@@ -50,7 +51,7 @@ use request::Asked;
 pub use request::most_for;
 use told::{Told, Touched};
 
-/// A call of the API, once it is known who asks.
+/// An API call whose caller has been identified.
 pub struct Call {
     state: Arc<HttpState>,
     pub asker: Asker,
@@ -64,7 +65,7 @@ impl Call {
     }
 }
 
-/// Answers a request. `api`: the name of the operation in S3, for the audit trail and metrics.
+/// Serves a request. `api` is the S3 operation name, for the audit trail and metrics.
 pub async fn answered<F>(
     state: Arc<HttpState>,
     request: Request,
@@ -77,7 +78,7 @@ where
     let (parts, body) = request.into_parts();
     let upload = Upload::of(body);
     let waits = parts.headers.contains_key(EXPECT);
-    // `_get` and its like are no buckets.
+    // `_get` and similar names are not buckets.
     let name = request::name(&parts).ok();
     let mut told = Told::new(api, name.filter(|name| !name.bucket.starts_with('_')));
     let worked = match caller::ask(&state, &parts, Some(&upload)).await {
@@ -106,17 +107,17 @@ where
     if response.status().as_u16() >= 400 {
         upload.drain(waits).await;
     }
-    // Of several keys, the handler has told more.
+    // A multi-key handler has already attached a more detailed record.
     if response.extensions().get::<Told>().is_none() {
         response.extensions_mut().insert(told);
     }
     response
 }
 
-/// What a write made of a key.
+/// The result of a write.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Written {
-    /// 16 hex digits, which rise with every write of the key.
+    /// 16 hex digits. The revision increases with every write of the key.
     pub revision: String,
 }
 
@@ -146,10 +147,10 @@ pub async fn put(State(state): State<Arc<HttpState>>, request: Request) -> Respo
     .await
 }
 
-/// What PUT and PATCH take from a URL.
+/// Query parameters of PUT and PATCH.
 #[derive(Deserialize, JsonSchema)]
 pub struct Lasting {
-    /// How long the key stays: `30s`, `5m`, `12h`, `7d`, or `never`.
+    /// Time to live: `30s`, `5m`, `12h`, `7d`, or `never`.
     #[schemars(regex(pattern = rules::TTL))]
     pub ttl: Option<String>,
 }
@@ -159,7 +160,7 @@ pub async fn renew(State(state): State<Arc<HttpState>>, request: Request) -> Res
         let asked = &call.asked;
         asked.allow_parameters(&["ttl"])?;
         let ttl = asked.ttl()?.ok_or_else(|| {
-            Refused::invalid("a renewal says for how long").fix("?ttl=30s, or ?ttl=never")
+            Refused::invalid("a renewal must specify a duration").fix("?ttl=30s, or ?ttl=never")
         })?;
         let renew = kv::Renew {
             name: asked.name()?,
@@ -203,35 +204,36 @@ pub async fn delete(State(state): State<Arc<HttpState>>, request: Request) -> Re
     .await
 }
 
-/// What `range` takes from a URL.
+/// Query parameters of `range`.
 #[derive(Deserialize, JsonSchema)]
 pub struct Ranged {
-    /// Only keys that begin so.
+    /// Only keys with this prefix.
     pub prefix: Option<String>,
-    /// Only keys from this one on.
+    /// Start of the key range (inclusive).
     pub start: Option<String>,
-    /// Only keys before this one.
+    /// End of the key range (exclusive).
     pub end: Option<String>,
-    /// `next` of the page before.
+    /// The `next` value of the previous page.
     pub next: Option<String>,
-    /// 1 to 1000; 100 if it is not there.
+    /// 1 to 1000. Defaults to 100.
     #[schemars(range(min = 1, max = 1000))]
     pub limit: Option<u32>,
-    /// 1: with the values that are not longer than 1 MiB.
+    /// Set to 1 to include values of up to 1 MiB.
     #[schemars(range(max = 1))]
     pub values: Option<u8>,
-    /// `watch` of a list, `token` of an event, or `now`: changes after it as they come, a line of JSON each. Only `prefix` goes with it.
+    /// Streams the changes after this position, one JSON line each. Pass a listing's `watch`, an
+    /// event's `token`, or `now`. Can be combined only with `prefix`.
     pub watch: Option<String>,
 }
 
-/// Keys in order.
+/// Keys in sorted order.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Items {
     pub items: Vec<Item>,
-    /// For the next page, as the parameter of this name. Not there: these were all.
+    /// Pass as the `next` parameter to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
-    /// On a first page: what happens from now on, as the parameter of this name.
+    /// Only on the first page. Pass as the `watch` parameter to stream subsequent changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub watch: Option<String>,
 }
@@ -264,7 +266,7 @@ pub async fn range(State(state): State<Arc<HttpState>>, request: Request) -> Res
     .await
 }
 
-/// Bytes of all values that `_get` answers.
+/// Maximum total size of the values that `_get` returns.
 const MAX_READ: u64 = 16 << 20;
 
 /// The keys that `_get` reads.

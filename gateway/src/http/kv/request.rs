@@ -1,6 +1,7 @@
-//! What a request asks for: its key, parameters, conditions and headers.
+//! Parses a request's key, parameters, conditions and headers.
 //!
-//! Always true: what is not known and could change the meaning of a request is refused by name. `?tll=30s` must not store a key for ever.
+//! Always true: anything unknown that could change the meaning of a request is rejected with an
+//! error that names it. `?tll=30s` must not store a key forever.
 
 use std::time::Duration;
 
@@ -26,15 +27,16 @@ use crate::object::nearest::nearest;
 use crate::object::record::ContentHeaders;
 
 pub const ROOT: &str = "/kv/v1/";
-/// Of a JSON document.
+/// Size limit for a JSON document.
 pub const MAX_DOCUMENT: usize = 1 << 20;
-/// Of somebody who shows no key.
+/// Size limit for anonymous callers.
 const MAX_UNSIGNED_DOCUMENT: usize = 64 << 10;
 
-/// `x-amz-*` headers of signatures.
+/// `x-amz-*` headers that belong to signatures.
 const OF_SIGNATURES: [&str; 3] = ["x-amz-date", "x-amz-content-sha256", "x-amz-security-token"];
 
-/// How long a document of this caller may be. It is kept in memory before anything is decided, so strangers get little room.
+/// The document size limit for this caller. Documents are buffered before authorization, so
+/// anonymous callers get a small limit.
 pub fn most_for(caller: &Caller, most: usize) -> usize {
     match caller.role {
         Role::Nobody => most.min(MAX_UNSIGNED_DOCUMENT),
@@ -42,14 +44,14 @@ pub fn most_for(caller: &Caller, most: usize) -> usize {
     }
 }
 
-/// A request, once it is known who sends it.
+/// A request whose sender has been identified.
 pub struct Asked {
     path: String,
     query: Vec<(String, String)>,
     headers: HeaderMap,
 }
 
-/// The key that a path names. Without one the bucket alone, with an empty key.
+/// The key in a path. If the path has only a bucket, the key is empty.
 pub fn name(parts: &Parts) -> Result<KeyName, Refused> {
     let path = parts.uri.path();
     of_path(path.strip_prefix(ROOT).unwrap_or_default())
@@ -101,7 +103,7 @@ impl Asked {
         Ok(asked)
     }
 
-    /// They would change what is stored, and who may see it.
+    /// S3 headers would change what is stored and who can see it.
     fn refuse_headers_of_s3(&self) -> Result<(), Refused> {
         let is_checksum = |name: &str| Algorithm::by_header(name).is_some();
         let names = self.headers.keys().map(HeaderName::as_str);
@@ -113,7 +115,7 @@ impl Asked {
         });
         match unknown.next() {
             None => Ok(()),
-            Some(name) => Err(Refused::invalid(format!("{name} is a header of S3"))
+            Some(name) => Err(Refused::invalid(format!("{name} is an S3 header, which this API does not support"))
                 .fix("send it to the S3 port, where this key is an object")),
         }
     }
@@ -126,21 +128,21 @@ impl Asked {
         Ok(self.name()?.bucket)
     }
 
-    /// Refuses parameters that are not among these, and those that are there twice.
+    /// Rejects unknown and duplicate parameters.
     pub fn allow_parameters(&self, known: &[&'static str]) -> Result<(), Refused> {
         for (number, (name, _)) in self.query.iter().enumerate() {
             if self.query[..number].iter().any(|(other, _)| other == name) {
                 return Err(Refused::invalid(format!(
-                    "the parameter {name} is there twice"
+                    "the parameter {name} appears more than once"
                 )));
             }
             if !known.contains(&name.as_str()) {
-                let what = format!("there is no parameter `{name}` here");
+                let what = format!("unknown parameter `{name}`");
                 let refused = Refused::invalid(what);
                 return Err(match (nearest(name, known.iter().copied()), known) {
                     (Some(near), _) => refused.fix(format!("{near}=")),
                     (None, []) => refused,
-                    (None, known) => refused.fix(format!("there are {}", known.join(", "))),
+                    (None, known) => refused.fix(format!("use one of {}", known.join(", "))),
                 });
             }
         }
@@ -156,7 +158,7 @@ impl Asked {
         let Some(text) = self.parameter(name) else {
             return Ok(None);
         };
-        let no_number = |_| Refused::invalid(format!("{name} is `{text}`, which is no number"));
+        let no_number = |_| Refused::invalid(format!("{name} must be a number, but is `{text}`"));
         text.parse().map(Some).map_err(no_number)
     }
 
@@ -165,32 +167,33 @@ impl Asked {
             None | Some("0" | "false") => Ok(false),
             Some("" | "1" | "true") => Ok(true),
             Some(other) => {
-                let what = format!("{name} is `{other}`, and can be 0 or 1");
+                let what = format!("{name} must be 0 or 1, but is `{other}`");
                 Err(Refused::invalid(what).fix(format!("{name}=1")))
             }
         }
     }
 
-    /// `None`: the request does not say. `Some(None)`: the key stays for ever.
+    /// `None`: not specified. `Some(None)`: the key never expires.
     pub fn ttl(&self) -> Result<Option<Option<Duration>>, Refused> {
         self.parameter("ttl").map(parse_ttl).transpose()
     }
 
-    /// `None`: the client sends the body in chunks, and has not said how long it is.
+    /// `None` if the body is chunked and its length is unknown.
     pub fn body_len(&self) -> Result<Option<u64>, Refused> {
         let Some(text) = text(&self.headers, &CONTENT_LENGTH)? else {
             return Ok(None);
         };
-        let no_length = |_| Refused::invalid("Content-Length is no number of bytes");
+        let no_length = |_| Refused::invalid("Content-Length is not a valid number of bytes");
         text.parse().map(Some).map_err(no_length)
     }
 
-    /// What is kept with a value, and returned with it.
+    /// The headers that are stored and returned with a value.
     pub fn content_headers(&self) -> ContentHeaders {
         ContentHeaders::of_request(&self.headers)
     }
 
-    /// A header that says when to do something. An empty one is a mistake, such as a variable that is not set, and not a missing condition.
+    /// Reads a conditional header. An empty one is an error, such as an unset variable, rather than
+    /// a missing condition.
     fn condition(&self, name: &HeaderName) -> Result<Option<String>, Refused> {
         let found = text(&self.headers, name)?;
         match self.headers.get_all(name).iter().count() {
@@ -198,7 +201,7 @@ impl Asked {
             1 if found.is_some() => Ok(found),
             1 => Err(Refused::invalid(format!("{name} is empty"))
                 .fix(format!("{name}: \"REVISION\", or {name}: *"))),
-            _ => Err(Refused::invalid(format!("{name} is there twice"))),
+            _ => Err(Refused::invalid(format!("{name} appears more than once"))),
         }
     }
 
@@ -207,7 +210,7 @@ impl Asked {
         for name in [IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE] {
             if self.headers.contains_key(&name) {
                 let what =
-                    format!("a write has no condition {name}: a date cannot tell two writes apart");
+                    format!("writes do not support {name}, because a date cannot distinguish two writes");
                 return Err(Refused::invalid(what).fix("If-Match: \"REVISION\""));
             }
         }
@@ -223,12 +226,12 @@ impl Asked {
                     .and_then(|text| text.strip_suffix('"'));
                 let revision = Revision::parse(bare.unwrap_or(revision));
                 revision.map(Replaces::Revision).ok_or_else(|| {
-                    let what = "If-Match takes one revision: the ETag that this API answers, 16 hex digits";
+                    let what = "If-Match must be a single revision: the 16-hex-digit ETag that this API returns";
                     Refused::invalid(what).fix("If-Match: \"REVISION\"")
                 })
             }
             (None, Some(_)) => {
-                let what = "If-None-Match of a write takes only *: the key must not exist";
+                let what = "on a write, If-None-Match accepts only *, meaning that the key must not exist";
                 Err(Refused::invalid(what).fix("If-None-Match: *"))
             }
             (Some(_), Some(_)) => Err(Refused::invalid(
@@ -243,7 +246,7 @@ impl Asked {
             let Some(text) = self.condition(&name)? else {
                 return Ok(None);
             };
-            let no_tags = || Refused::invalid(format!("{name} is no list of revisions"));
+            let no_tags = || Refused::invalid(format!("{name} is not a valid list of revisions"));
             EtagList::parse(&text).map(Some).ok_or_else(no_tags)
         };
         let plain = |name: HeaderName| self.headers.get(name)?.to_str().ok();
@@ -269,31 +272,31 @@ impl Call {
         self.document_of(MAX_DOCUMENT).await
     }
 
-    /// The same, for calls whose documents may be longer.
+    /// Like `document`, for calls that allow larger documents.
     pub async fn document_of<T: DeserializeOwned>(&self, most: usize) -> Result<T, Refusal> {
         let most = most_for(&self.asker.caller, most);
         let body = self.upload.collect(most).await;
         let body = body.map_err(|error| Refused::new(Why::Incomplete, error.to_string()))?;
         let body = body.ok_or_else(|| {
             let what = format!("the document is longer than {} KiB", most >> 10);
-            Refused::new(Why::TooLarge, what).fix("PUT long values by themselves")
+            Refused::new(Why::TooLarge, what).fix("PUT large values individually")
         })?;
         let wrong = self.asker.claims.verify(&body, &[]);
         wrong.map_err(|error| Refused::new(Why::Incomplete, error.to_string()))?;
         serde_json::from_slice(&body).map_err(|error| {
             let (line, column) = (error.line(), error.column());
             let what = format!(
-                "the body is not the JSON that this call takes: {}, at line {line}, column {column}",
+                "invalid JSON body for this call: {}, at line {line}, column {column}",
                 why_unread(&error)
             );
             Refused::invalid(what)
-                .fix("/admin/v1/openapi.json has its fields")
+                .fix("see /admin/v1/openapi.json for the expected fields")
                 .into()
         })
     }
 }
 
-/// Without the value that was found, which may be a secret.
+/// Describes the error without the offending value, which may be a secret.
 fn why_unread(error: &serde_json::Error) -> String {
     let said = error.to_string();
     let said = said
@@ -321,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_names_any_key() {
+    fn path_can_name_any_key() {
         for (path, bucket, key) in [
             ("/kv/v1/kv/a", "kv", "a"),
             ("/kv/v1/photos/2026/a%20b.jpg", "photos", "2026/a b.jpg"),
@@ -335,9 +338,9 @@ mod tests {
         assert!(asked("/kv/v1/kv/%ff", &[]).unwrap().name().is_err());
     }
 
-    /// A key with a slip in its time to live would otherwise stay for ever.
+    /// Otherwise a typo in the TTL parameter would store the key forever.
     #[test]
-    fn what_is_not_known_is_refused_with_what_was_meant() {
+    fn unknown_parameters_and_s3_headers_are_rejected() {
         let of = |query: &str| {
             let asked = asked(&format!("/kv/v1/kv/a?{query}"), &[]).unwrap();
             asked.allow_parameters(&["ttl"])
@@ -353,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_takes_one_condition() {
+    fn write_accepts_only_one_condition() {
         fn of(headers: &[(&'static str, &str)]) -> Result<Replaces, Refused> {
             asked("/kv/v1/kv/a", headers).unwrap().replaces()
         }

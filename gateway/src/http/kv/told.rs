@@ -1,25 +1,25 @@
-//! What the audit trail, access logs and metrics learn of a call.
+//! The details of a call that the audit trail, access logs and metrics record.
 
 use crate::auth::caller::Caller;
 use crate::kv::{Change, Check, Failed, KeyName, Outcome, Unread, Why, Write};
 use crate::ops::Item;
 
-/// An extension of the answer.
+/// Stored as a response extension.
 #[derive(Clone, Debug)]
 pub struct Told {
-    /// As S3 calls the operation.
+    /// The S3 operation name.
     pub api: &'static str,
-    /// None: it is not proven who asked.
+    /// `None` if authentication failed.
     pub caller: Option<Caller>,
-    /// `None`: the call names several keys, or none. Without a key it is about the bucket.
+    /// `None` if the call names several keys or none. An empty key means the bucket itself.
     pub name: Option<KeyName>,
-    /// The code of the refusal.
+    /// The error code.
     pub error: Option<&'static str>,
-    /// Of a call that changes several keys: each by itself.
+    /// The per-key results of a multi-key call.
     pub each: Vec<Touched>,
 }
 
-/// A key that was changed, or was not.
+/// The result for one key of a multi-key call.
 #[derive(Clone, Debug)]
 pub struct Touched {
     pub api: &'static str,
@@ -40,7 +40,7 @@ impl Told {
 }
 
 impl Touched {
-    /// One record for each write, as if each had been a call of its own, and one for a check that the caller may not make.
+    /// One record per write, as if each were a separate call, plus one for a check that was denied.
     pub fn by_transaction(
         checks: &[Check],
         writes: &[Write],
@@ -69,7 +69,7 @@ impl Touched {
         denied.cloned().map(Touched::denied).collect()
     }
 
-    /// Reads are in the trail only if they were refused.
+    /// Reads are audited only if they are denied.
     fn denied(name: KeyName) -> Touched {
         Touched {
             api: "GetObject",

@@ -1,8 +1,9 @@
 //! `_txn` and `_batch`: several keys in one call.
 //!
 //! Always true:
-//! * a document with a field that is not known, or that says something twice, is refused as a whole, with the place in it;
-//! * what the audit trail learns is one record for each key, as if each had been written by itself.
+//! * a document with an unknown or duplicate field is rejected as a whole, and the error gives the
+//!   position;
+//! * the audit trail gets one record per key, as if each key had been written separately.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -26,14 +27,14 @@ use crate::kv::{self, Change, Failed, KeyName, Revision};
 use crate::object::record::ContentHeaders;
 use crate::ops::{Item, KeyMust, MAX_ITEMS};
 
-/// Of the document, with all its values.
+/// Size limit for the document, including its values.
 pub const MAX_VALUES: usize = 16 << 20;
 
 /// The document of `_txn`. Up to 64 checks and writes.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Transaction {
-    /// All of them must hold, or nothing is written.
+    /// All checks must pass, or nothing is written.
     #[serde(rename = "if", default, deserialize_with = "few")]
     #[schemars(with = "Vec<SaidCheck>", length(max = MAX_ITEMS))]
     checks: Vec<Check>,
@@ -47,7 +48,7 @@ pub struct Transaction {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Batch {
-    /// Each for itself.
+    /// Each write is applied independently.
     #[serde(rename = "do", deserialize_with = "some")]
     #[schemars(with = "Vec<SaidWrite>", length(max = kv::MAX_BATCH))]
     writes: Vec<Write>,
@@ -61,7 +62,8 @@ fn some<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T
     from.deserialize_seq(UpTo(kv::MAX_BATCH, PhantomData))
 }
 
-/// Keeps one item more than are allowed, so that the call is refused, and reads over the others: a short text can have a million.
+/// Keeps one item more than the limit, so that the call is rejected, and skips the rest. A small
+/// document can contain a million items.
 struct UpTo<T>(usize, PhantomData<T>);
 
 impl<'de, T: Deserialize<'de>> Visitor<'de> for UpTo<T> {
@@ -88,7 +90,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for UpTo<T> {
 #[serde(try_from = "SaidCheck")]
 struct Check(kv::Check);
 
-/// Names either `revision` or `present`.
+/// Specifies either `revision` or `present`.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "KeyCheck", extend("oneOf" = rules::one_of(&["revision", "present"])))]
@@ -96,10 +98,10 @@ struct SaidCheck {
     /// `BUCKET/KEY`.
     #[schemars(regex(pattern = rules::KEY))]
     key: String,
-    /// The key must have this one.
+    /// The revision that the key must have.
     #[schemars(regex(pattern = rules::REVISION), extend("type" = "string"))]
     revision: Option<String>,
-    /// The key must exist, or must not.
+    /// Whether the key must exist (true) or must not exist (false).
     #[schemars(extend("type" = "boolean"))]
     present: Option<bool>,
 }
@@ -108,26 +110,26 @@ struct SaidCheck {
 #[serde(try_from = "SaidWrite")]
 struct Write(kv::Write);
 
-/// Names either `put`, with a value, or `delete`.
+/// Specifies either `put` with a value, or `delete`.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "KeyWrite", extend("oneOf" = rules::write_or_delete()))]
 struct SaidWrite {
-    /// `BUCKET/KEY` that gets the value.
+    /// `BUCKET/KEY` to write.
     #[schemars(regex(pattern = rules::KEY), extend("type" = "string"))]
     put: Option<String>,
     /// `BUCKET/KEY` to delete.
     #[schemars(regex(pattern = rules::KEY), extend("type" = "string"))]
     delete: Option<String>,
-    /// Text.
+    /// The value as text.
     #[schemars(extend("type" = "string"))]
     value: Option<String>,
-    /// Any bytes, in base64.
+    /// The value as base64, for arbitrary bytes.
     #[schemars(regex(pattern = rules::BASE64), extend("type" = "string"))]
     value64: Option<String>,
-    /// Kept with the value.
+    /// Stored with the value.
     content_type: Option<String>,
-    /// How long the key stays: `30s`, `5m`, `12h`, `7d`, or `never`.
+    /// Time to live: `30s`, `5m`, `12h`, `7d`, or `never`.
     #[schemars(regex(pattern = rules::TTL), extend("type" = "string"))]
     ttl: Option<String>,
 }
@@ -139,11 +141,11 @@ impl TryFrom<SaidCheck> for Check {
         let must = match (said.revision, said.present) {
             (Some(revision), None) => KeyMust::HaveRevision(
                 Revision::parse(&revision)
-                    .ok_or("`revision` is not 16 hex digits, as answers have it")?,
+                    .ok_or("`revision` must be 16 hex digits, as returned in responses")?,
             ),
             (None, Some(true)) => KeyMust::BePresent,
             (None, Some(false)) => KeyMust::BeAbsent,
-            _ => return Err("a check names either `revision` or `present`".to_owned()),
+            _ => return Err("a check must have either `revision` or `present`".to_owned()),
         };
         let name = name(&said.key)?;
         Ok(Check(kv::Check { name, must }))
@@ -157,7 +159,7 @@ impl TryFrom<SaidWrite> for Write {
         let (key, is_put) = match (&said.put, &said.delete) {
             (Some(key), None) => (key, true),
             (None, Some(key)) => (key, false),
-            _ => return Err("a write names either `put` or `delete`".to_owned()),
+            _ => return Err("a write must have either `put` or `delete`".to_owned()),
         };
         let value = match (said.value, said.value64) {
             (Some(text), None) => Some(Bytes::from(text)),
@@ -167,7 +169,7 @@ impl TryFrom<SaidWrite> for Write {
             }
             (None, None) => None,
             (Some(_), Some(_)) => {
-                return Err("a write has either `value` or `value64`".to_owned());
+                return Err("a write must have either `value` or `value64`, not both".to_owned());
             }
         };
         let has_more = said.content_type.is_some() || said.ttl.is_some();
@@ -201,14 +203,14 @@ pub struct Results {
     pub results: Vec<Outcome>,
 }
 
-/// What came of a write.
+/// The result of one write.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "WriteResult")]
 pub struct Outcome {
-    /// Not there: the key was deleted without a trace, or see `error`.
+    /// Absent if the key was deleted without leaving a delete marker, or if `error` is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
-    /// Of a batch, whose other writes may have been done.
+    /// Set only in a batch, whose other writes may have been applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<Said>,
 }
@@ -298,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_says_what_to_check_and_what_to_write() {
+    fn document_is_parsed_into_checks_and_writes() {
         let read = read(
             r#"{"if": [{"key": "kv/a", "revision": "00000000002a1000"}, {"key": "kv/b/c", "present": false}],
                 "do": [{"put": "kv/a", "value": "ä"}, {"put": "photos/b", "value64": "/wA=", "content_type": "image/x"}, {"delete": "kv/d"}]}"#,
@@ -316,9 +318,9 @@ mod tests {
         assert_eq!(value(2), None);
     }
 
-    /// A slip must not become another transaction than the one that was meant.
+    /// A typo must not turn into a different transaction.
     #[test]
-    fn whatever_is_not_clear_is_refused_with_its_place() {
+    fn ambiguous_document_is_rejected_with_the_position() {
         for (text, why) in [
             (r#"{"fi": []}"#, "unknown field `fi`"),
             (r#"{"do": [], "do": []}"#, "duplicate field `do`"),
@@ -350,7 +352,7 @@ mod tests {
             (r#"{"do": [{"put": "kv/a"}]}"#, "needs `value`"),
             (
                 r#"{"do": [{"put": "kv/a", "value": "", "ttl": "30"}]}"#,
-                "no time to live",
+                "not a valid time to live",
             ),
             (r#"{"do": [{"put": "kv/a", "value64": "?"}]}"#, "not base64"),
             (
@@ -365,7 +367,7 @@ mod tests {
             (r#"{"do": []} {}"#, "trailing characters"),
         ] {
             let Err(error) = read(text) else {
-                panic!("{text} was taken");
+                panic!("{text} was accepted");
             };
             assert!(error.to_string().contains(why), "{text}: {error}");
             assert!(error.line() == 1 && error.column() > 0, "{text}: {error}");

@@ -1,12 +1,15 @@
-//! `GET /kv/v1/BUCKET?watch=`: changes as they come, a line of JSON each, or server-sent events for who accepts them.
+//! `GET /kv/v1/BUCKET?watch=`: streams changes as JSON lines, or as server-sent events if the
+//! client accepts them.
 //!
 //! ```text
 //!   {"type":"put","key":"kv/cfg/a","revision":"…","previous":"…","token":"…"}
-//!   {"type":"token","token":"…"}                                                  at first, if nothing has happened, and every 10 s
+//!   {"type":"token","token":"…"}                                                  first, if there are no changes, and every 10 s
 //! ```
-//! Always true: a token that cannot be used is an error answer, and no stream that ends at once. The last token says where to go on.
+//! Always true: an unusable token produces an error response, not a stream that ends immediately.
+//! The last token is the position to resume from.
 //!
-//! Elsewhere: what an event is, and when a watch ends (`crate::kv::Watch`); a client that reads nothing (`serve/socket`).
+//! Elsewhere: what an event is, and when a watch ends (`crate::kv::Watch`); clients that stop
+//! reading (`serve/socket`).
 
 use std::convert::Infallible;
 
@@ -27,11 +30,12 @@ use crate::ops::Endless;
 const LINES: &str = "application/x-ndjson";
 const SERVER_SENT_EVENTS: &str = "text/event-stream";
 
-/// A line of a watch.
+/// One line of a watch stream.
 #[derive(Serialize, Deserialize, JsonSchema, Default)]
 #[schemars(rename = "KeyEvent")]
 pub struct Line {
-    /// `put`, `delete`, `expire`: its time was over. `token`: nothing happened. `error`: the watch ends here.
+    /// `put`, `delete`, `expire` (the TTL elapsed), `token` (no changes) or `error` (the watch ends
+    /// here).
     #[serde(rename = "type")]
     pub kind: String,
     /// `BUCKET/KEY`.
@@ -39,10 +43,10 @@ pub struct Line {
     pub key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
-    /// The revision of the event before. Not there: there was no such key.
+    /// The key's previous revision. Absent if the key did not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous: Option<String>,
-    /// To go on after this line.
+    /// The token to resume from after this line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,7 +78,7 @@ fn lines_of(events: Events) -> Vec<Line> {
     lines
 }
 
-/// How the client wants to read them.
+/// The stream format that the client requested.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Form {
     Lines,
@@ -100,11 +104,11 @@ impl Form {
     fn write(self, lines: &[Line]) -> Bytes {
         let mut out = String::new();
         for line in lines {
-            // Texts alone: this cannot fail.
+            // Serializing only strings cannot fail.
             let json = serde_json::to_string(line).unwrap_or_default();
             match (self, &line.token) {
                 (Form::Lines, _) => out += &json,
-                // A browser sends the id again when it connects anew.
+                // A browser resends the ID when it reconnects.
                 (Form::ServerSentEvents, Some(token)) => {
                     out += &format!("event: {}\nid: {token}\ndata: {json}\n", line.kind);
                 }
@@ -118,7 +122,7 @@ impl Form {
     }
 }
 
-/// Answers at once. The body goes on until the client has enough, or the watch ends.
+/// Responds immediately. The body continues until the client disconnects or the watch ends.
 pub async fn watch(call: Call) -> Result<Response, Refusal> {
     let asked = &call.asked;
     asked.allow_parameters(&["watch", "prefix"])?;
@@ -165,7 +169,7 @@ mod tests {
     use crate::kv::{EventKind, KeyName, Revision};
 
     #[test]
-    fn an_event_is_a_line_or_what_a_browser_reads() {
+    fn event_is_encoded_as_a_json_line_or_a_server_sent_event() {
         let events = || Events {
             events: vec![Event {
                 kind: EventKind::Put,

@@ -9,12 +9,12 @@ use axum::http::Method;
 const KEY: &str = "/kv/v1/{bucket}/{key}";
 const BYTES: &str = "application/octet-stream";
 
-/// A revision, as the ETag has it, or any.
+/// Matches a revision in ETag form, or `*`.
 const TAG: &str = r#"^("[0-9a-f]{16}"|\*)$"#;
 const OF_READS: &[(&str, &str, &str)] = &[
     (
         "If-None-Match",
-        "A revision that the client has: 304 if it is still the same",
+        "A revision that the client has cached; returns 304 if it is still current",
         TAG,
     ),
     ("If-Match", "Only if the key has this revision", TAG),
@@ -28,7 +28,7 @@ const OF_WRITES: &[(&str, &str, &str)] = &[
     ),
     (
         "If-None-Match",
-        "`*`: only if the key does not exist. Not together with If-Match",
+        "`*`: only if the key does not exist. Cannot be combined with If-Match",
         r"^\*$",
     ),
 ];
@@ -38,7 +38,7 @@ pub(super) fn all() -> Vec<Operation> {
         "getKey",
         Method::GET,
         KEY,
-        "The value of a key, with its revision as ETag",
+        "Get the value of a key, with its revision as the ETag",
     )
     .text(BYTES);
     let put = operation("putKey", Method::PUT, KEY, "Write a key")
@@ -62,7 +62,7 @@ pub(super) fn all() -> Vec<Operation> {
                 "renewKey",
                 Method::PATCH,
                 KEY,
-                "Count the time to live of a key anew; its revision stays",
+                "Reset the time to live of a key without changing its revision",
             )
             .query::<Lasting>()
             .needs(&["ttl"])
@@ -78,7 +78,7 @@ pub(super) fn all() -> Vec<Operation> {
             "rangeKeys",
             Method::GET,
             "/kv/v1/{bucket}",
-            "Keys of a bucket in order; with `watch`, changes as they come",
+            "List the keys of a bucket in sorted order, or stream changes with `watch`",
         )
         .query::<Ranged>()
         .answers::<Items>()
@@ -88,7 +88,7 @@ pub(super) fn all() -> Vec<Operation> {
             "getKeys",
             Method::POST,
             "/kv/v1/_get",
-            "Several keys, each as it is now",
+            "Get the current values of multiple keys",
         )
         .body::<Keys>()
         .answers::<Several>()
@@ -97,7 +97,7 @@ pub(super) fn all() -> Vec<Operation> {
             "transactKeys",
             Method::POST,
             "/kv/v1/_txn",
-            "Write several keys if all checks hold, and otherwise none",
+            "Write multiple keys atomically if all checks pass",
         )
         .body::<Transaction>()
         .answers::<Results>()
@@ -106,7 +106,7 @@ pub(super) fn all() -> Vec<Operation> {
             "writeKeys",
             Method::POST,
             "/kv/v1/_batch",
-            "Write many keys, each for itself",
+            "Write multiple keys independently",
         )
         .body::<Batch>()
         .answers::<Results>()

@@ -1,6 +1,7 @@
-//! `/admin/v1/openapi.json`: this port in OpenAPI 3.1, made from the types that the handlers read and write.
+//! `/admin/v1/openapi.json`: an OpenAPI 3.1 description of this port, generated from the handlers'
+//! types.
 //!
-//! Always true: every route of the router is in it, and nothing else (a test).
+//! Always true: it lists exactly the routes of the router. A test enforces this.
 
 mod keys;
 mod operations;
@@ -21,7 +22,7 @@ use crate::auth::action::Action;
 
 type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
-/// What a route does with one method.
+/// One method of one route.
 struct Operation {
     /// Its name in generated clients.
     id: &'static str,
@@ -29,24 +30,24 @@ struct Operation {
     path: &'static str,
     about: &'static str,
     query: Option<SchemaOf>,
-    /// Parts of the query that this method cannot do without.
+    /// Query parameters that this method requires.
     needs: &'static [&'static str],
-    /// Places of the path that take certain values only.
+    /// Path parameters that accept only certain values.
     places: Vec<(&'static str, SchemaOf)>,
-    /// Names, meaning, and a pattern of their values.
+    /// Name, description and value pattern of each header.
     headers: &'static [(&'static str, &'static str, &'static str)],
     body: Option<SchemaOf>,
-    /// The body is any bytes.
+    /// Whether the body is arbitrary bytes.
     takes_bytes: bool,
-    /// `None`: text.
+    /// The response schema. `None` means a text response.
     answer: Option<SchemaOf>,
-    /// Of the text.
+    /// The media type of a text response.
     kind: &'static str,
-    /// A line of an answer that goes on, for the parameter that asks for one.
+    /// The schema of one line of a streaming response, if a parameter can request one.
     line: Option<SchemaOf>,
-    /// Of the answer when it is done.
+    /// Success status codes.
     done: &'static [u16],
-    /// Besides those that every signed request may get.
+    /// Error status codes other than those that any signed request can get.
     errors: &'static [u16],
 }
 
@@ -179,18 +180,18 @@ impl Operation {
         } else if self.is_of_keys() {
             described["security"] =
                 json!([{ "signature": [] }, { "secret": [] }, { "token": [] }, {}]);
-            let who = "For whoever may do the same through S3: by policies of the caller, or of the bucket.";
+            let who = "Requires the same permissions as the equivalent S3 request, from the caller's policies or the bucket policy.";
             described["description"] = who.into();
         } else {
             let who = match actions::of_route(&self.method, self.path) {
                 Some(action @ (Action::ReadUsage | Action::ReadAudit)) => format!(
-                    "For callers whose policies allow `{}`, about their own tenant; about all with `{}`.",
+                    "Requires `{}` for the caller's own tenant, or `{}` for all tenants.",
                     action.name(),
                     actions::of_all_tenants(Some(action)).name(),
                 ),
-                Some(action) => format!("For callers whose policies allow `{}`.", action.name()),
-                None if actions::OF_ALL.contains(&self.path) => "For every key.".to_owned(),
-                None => "For the root key alone.".to_owned(),
+                Some(action) => format!("Requires `{}`.", action.name()),
+                None if actions::OF_ALL.contains(&self.path) => "Available to any access key.".to_owned(),
+                None => "Requires the root key.".to_owned(),
             };
             described["description"] = who.into();
         }
@@ -208,7 +209,7 @@ impl Operation {
         }
         let mut all = Map::new();
         for status in self.done {
-            let mut done = json!({ "description": "done" });
+            let mut done = json!({ "description": "success" });
             // These have no body.
             if ![204, 304].contains(status) {
                 done["content"] = content.clone();
@@ -222,17 +223,17 @@ impl Operation {
         };
         for status in always.iter().chain(self.errors) {
             let about = match status {
-                400 => "the request is not understood",
-                403 => "the signature is wrong or missing, or the caller may not do this",
-                404 => "there is no such thing",
-                409 => "not as things are now",
-                410 => "changes after this token are not kept any more: list again",
-                412 => "a condition does not hold; `revision` is what is there now",
-                413 => "it is too long",
-                416 => "the range begins behind the end of the value",
-                500 => "the value is damaged on the disk",
-                507 => "the disk is full, or a quota is used up",
-                _ => "not now; try again",
+                400 => "the request is invalid",
+                403 => "the signature is invalid or missing, or the caller is not authorized",
+                404 => "the resource does not exist",
+                409 => "the request conflicts with the current state",
+                410 => "the changes after this token are no longer retained; list the keys again",
+                412 => "a condition failed; `revision` is the current revision",
+                413 => "the request is too large",
+                416 => "the range starts after the end of the value",
+                500 => "the stored value is corrupt",
+                507 => "the disk is full, or a quota is exceeded",
+                _ => "temporarily unavailable; try again",
             };
             let content = match self.is_probe() {
                 true => json!({ "text/plain": { "schema": { "type": "string" } } }),
@@ -251,7 +252,7 @@ fn parameter(place: &str, name: &str, required: bool, schema: Value) -> Value {
     json!({ "name": name, "in": place, "required": required, "schema": schema })
 }
 
-/// A URL has no word for it: what is null is left out.
+/// A URL cannot express null, so null parameters are omitted instead.
 fn without_null(mut schema: Value) -> Value {
     if let Some(types) = schema["type"].as_array() {
         let mut types = types.iter().filter(|one| *one != "null");
@@ -263,7 +264,7 @@ fn without_null(mut schema: Value) -> Value {
     schema
 }
 
-/// What every refusal looks like.
+/// The body of every error response.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Refusal {
     pub error: Why,
@@ -271,17 +272,17 @@ pub struct Refusal {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Why {
-    /// For programs.
+    /// Machine-readable error code.
     pub code: String,
-    /// For people: what was refused, and what to do.
+    /// Human-readable description of what failed and what to do.
     pub message: String,
-    /// The command, header or parameter that helps.
+    /// The command, header or parameter that fixes the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
-    /// Of a condition that did not hold: the revision that the key has now; null if there is no such key.
+    /// For a failed condition: the key's current revision, or null if the key does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<Option<String>>,
-    /// Which item of the document is to blame, such as `if[0]`.
+    /// The item in the document that caused the error, such as `if[0]`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,
 }
@@ -307,7 +308,7 @@ pub fn document() -> Value {
             "title": "minikv",
             "version": "1",
             "description": "The HTTP port. Requests to /admin/ are signed with Signature Version 4, as for AWS, for the service minikv in \
-                            any region; the signature covers the body. Fields are added, and never renamed or removed.",
+                            any region; the signature covers the body. Fields are added, but never renamed or removed.",
         },
         "security": [{ "signature": [] }],
         "paths": paths,
@@ -318,18 +319,18 @@ pub fn document() -> Value {
                     "type": "apiKey",
                     "in": "header",
                     "name": "Authorization",
-                    "description": "AWS4-HMAC-SHA256. What is signed has the path percent-encoded once, as for S3.",
+                    "description": "AWS4-HMAC-SHA256. The path is percent-encoded once for signing, as for S3.",
                     "x-amazon-apigateway-authtype": "awsSigv4",
                 },
                 "secret": {
                     "type": "http",
                     "scheme": "basic",
-                    "description": "Access key and secret key, over https or from this machine",
+                    "description": "Access key and secret key, over HTTPS or from this machine",
                 },
                 "token": {
                     "type": "http",
                     "scheme": "bearer",
-                    "description": "A token of `minikv access-key token`, over https or from this machine",
+                    "description": "A token from `minikv access-key token`, over HTTPS or from this machine",
                 },
             },
         },
@@ -348,13 +349,13 @@ mod tests {
 
     use super::*;
 
-    /// Path and methods of every route, as the router's source has them.
+    /// The path and method of every route, parsed from the router's source.
     fn routes() -> BTreeSet<(String, String)> {
         let source = include_str!("../mod.rs");
         let source = source.split("fn json(").next().unwrap();
         let mut routes = BTreeSet::new();
         for route in source.split(".route(").skip(1) {
-            // `{*key}`: with slashes.
+            // `{*key}` matches slashes too.
             let path = route.split('"').nth(1).unwrap().replace("{*", "{");
             for method in ["get", "post", "put", "patch", "delete"] {
                 let calls = route.match_indices(&format!("{method}(")).any(|(at, _)| {
@@ -369,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn every_route_is_described_and_nothing_else() {
+    fn document_describes_exactly_the_routes_of_the_router() {
         let document = document();
         let mut described = BTreeSet::new();
         for (path, methods) in document["paths"].as_object().unwrap() {
@@ -380,17 +381,18 @@ mod tests {
         assert_eq!(described, routes());
     }
 
-    /// Generated clients have a type or a function of each name.
+    /// Each name becomes a type or function in generated clients.
     #[test]
     fn names_in_generated_clients_are_unique_and_readable() {
         let mut ids = BTreeSet::new();
         for operation in operations::all().into_iter().chain(keys::all()) {
-            assert!(ids.insert(operation.id), "{} stands twice", operation.id);
+            assert!(ids.insert(operation.id), "{} is used twice", operation.id);
         }
         let document = document();
         let schemas = document["components"]["schemas"].as_object().unwrap();
         for name in schemas.keys() {
-            // `Group2`: two types have one name. Give one of them another with #[schemars(rename = "...")].
+            // A name like `Group2` means that two types share a name. Rename one with
+            // #[schemars(rename = "...")].
             assert!(!name.ends_with(|c: char| c.is_ascii_digit()), "{name}");
         }
     }

@@ -1,4 +1,4 @@
-//! What each route is for, and the types that it reads and writes.
+//! Each route's summary, and its request and response types.
 
 use axum::http::Method;
 use serde_json::{Map, Value};
@@ -37,27 +37,27 @@ pub(super) fn all() -> Vec<Operation> {
 
 fn probes() -> Vec<Operation> {
     vec![
-        operation("live", GET, "/livez", "Whether the process is alive"),
-        operation("ready", GET, "/readyz", "Whether it can serve requests").or(&[503]),
-        operation("healthLive", GET, "/health/live", "As /livez"),
-        operation("healthReady", GET, "/health/ready", "As /readyz").or(&[503]),
-        operation("metrics", GET, "/metrics", "Metrics for Prometheus")
+        operation("live", GET, "/livez", "Check that the process is alive"),
+        operation("ready", GET, "/readyz", "Check that the server can serve requests").or(&[503]),
+        operation("healthLive", GET, "/health/live", "Same as /livez"),
+        operation("healthReady", GET, "/health/ready", "Same as /readyz").or(&[503]),
+        operation("metrics", GET, "/metrics", "Get Prometheus metrics")
             .text("text/plain")
             .or(&[403, 503]),
-        operation("openapi", GET, "/admin/v1/openapi.json", "This document").answers::<Value>(),
+        operation("openapi", GET, "/admin/v1/openapi.json", "Get this document").answers::<Value>(),
     ]
 }
 
 fn node() -> Vec<Operation> {
     use upkeep::{Task, Upkeep};
     vec![
-        operation("status", GET, "/admin/v1/status", "The state of this node")
+        operation("status", GET, "/admin/v1/status", "Get the status of this node")
             .answers::<admin::Status>(),
         operation(
             "upkeep",
             GET,
             "/admin/v1/upkeep/{task}",
-            "How far a check, repair or compaction of this node is",
+            "Get the progress of a verification, repair or compaction on this node",
         )
         .place::<Task>("task")
         .answers::<Upkeep>()
@@ -66,7 +66,7 @@ fn node() -> Vec<Operation> {
             "beginUpkeep",
             POST,
             "/admin/v1/upkeep/{task}",
-            "Begin it, unless it is under way",
+            "Start the task, unless it is already running",
         )
         .place::<Task>("task")
         .answers::<Upkeep>()
@@ -75,7 +75,7 @@ fn node() -> Vec<Operation> {
             "auditSearch",
             GET,
             "/admin/v1/audit",
-            "Who changed what, and who was refused",
+            "Search the audit trail for changes and denied requests",
         )
         .query::<Search>()
         .answers::<Found>()
@@ -84,7 +84,7 @@ fn node() -> Vec<Operation> {
             "auditVerify",
             GET,
             "/admin/v1/audit/verify",
-            "Whether records of the audit trail are missing",
+            "Check the audit trail for missing records",
         )
         .answers::<Verified>()
         .or(&[409]),
@@ -92,7 +92,7 @@ fn node() -> Vec<Operation> {
             "explainRequest",
             GET,
             "/admin/v1/requests/{request}",
-            "What became of one of the last requests to this server, and how long each of its steps took",
+            "Get the outcome of a recent request to this server, and the duration of each step",
         )
         .answers::<RequestExplained>()
         .or(&[404]),
@@ -105,13 +105,13 @@ fn of_backups() -> Vec<Operation> {
         done: &[204],
         ..operation.place::<u64>("backup").or(&[404, 409])
     };
-    let read = "Rows or bytes of it: `Read` and `Answer` of backup.proto";
+    let read = "Read rows or data from a backup, using `Read` and `Answer` from backup.proto";
     vec![
         operation(
             "beginBackup",
             POST,
             backups::ROUTE,
-            "Hold the whole store as it is now",
+            "Start a backup by pinning a snapshot of the whole store",
         )
         .answers::<BackupBegun>()
         .or(&[409]),
@@ -126,9 +126,9 @@ fn of_backups() -> Vec<Operation> {
             "keepBackup",
             PUT,
             one,
-            "Hold it for five more minutes",
+            "Keep the backup's snapshot for five more minutes",
         )),
-        of_one(operation("endBackup", DELETE, one, "Let go of it")),
+        of_one(operation("endBackup", DELETE, one, "Release the backup's snapshot")),
     ]
 }
 
@@ -142,7 +142,7 @@ fn of_cluster() -> Vec<Operation> {
     use recover::{Asked, Recovery};
     let tokens = "/admin/v1/cluster/gateway-tokens";
     vec![
-        operation("cluster", GET, "/admin/v1/cluster", "Nodes and groups")
+        operation("cluster", GET, "/admin/v1/cluster", "Get the status of nodes and groups")
             .query::<cluster::StatusOptions>()
             .answers::<ClusterStatus>()
             .or(&[409]),
@@ -150,18 +150,18 @@ fn of_cluster() -> Vec<Operation> {
             "rebalancePlan",
             GET,
             "/admin/v1/cluster/rebalance",
-            "What is uneven, and how it could be evened out",
+            "Get the moves that would balance the cluster",
         )
         .answers::<Rebalance>()
         .or(&[409]),
-        operation("rebalance", POST, "/admin/v1/cluster/rebalance", "Do it")
+        operation("rebalance", POST, "/admin/v1/cluster/rebalance", "Rebalance the cluster")
             .answers::<Rebalance>()
             .or(&[409]),
         operation(
             "setReplicas",
             POST,
             "/admin/v1/cluster/replicas/{copies}",
-            "Keep so many copies of everything",
+            "Set the number of replicas",
         )
         .place::<usize>("copies")
         .answers::<Copies>()
@@ -170,12 +170,12 @@ fn of_cluster() -> Vec<Operation> {
             "recoveryPlan",
             GET,
             "/admin/v1/cluster/recover",
-            "What it means to give nodes up",
+            "Show the effect of giving up lost nodes",
         )
         .query::<Asked>()
         .answers::<Recovery>()
         .or(&[404, 409]),
-        operation("recover", POST, "/admin/v1/cluster/recover", "Give them up")
+        operation("recover", POST, "/admin/v1/cluster/recover", "Give up lost nodes permanently")
             .query::<Asked>()
             .needs(&["incarnation"])
             .answers::<Recovery>()
@@ -184,21 +184,21 @@ fn of_cluster() -> Vec<Operation> {
             "joinToken",
             POST,
             "/admin/v1/cluster/token",
-            "A token with which a node joins",
+            "Create a join token for a node",
         )
         .answers::<Invitation>()
         .or(&[409]),
-        operation("gatewayTokens", GET, tokens, "Tokens of gateways")
+        operation("gatewayTokens", GET, tokens, "List gateway tokens")
             .answers::<GatewayTokenList>()
             .or(&[409]),
-        operation("gatewayToken", POST, tokens, "A token for a gateway")
+        operation("gatewayToken", POST, tokens, "Create a gateway token")
             .answers::<Invitation>()
             .or(&[409]),
         operation(
             "revokeGatewayToken",
             DELETE,
             "/admin/v1/cluster/gateway-tokens/{number}",
-            "Refuse the gateways that joined with it",
+            "Revoke a token and reject the gateways that joined with it",
         )
         .place::<u32>("number")
         .answers::<Revoked>()
@@ -207,7 +207,7 @@ fn of_cluster() -> Vec<Operation> {
             "introduce",
             POST,
             "/admin/v1/cluster/initial-nodes",
-            "Let a new node in that knows the root credentials (servers ask each other)",
+            "Admit a new node that has the root credentials (used between servers)",
         )
         .body::<InitialQuestion>()
         .answers::<Introduced>()
@@ -216,7 +216,7 @@ fn of_cluster() -> Vec<Operation> {
             "upgrade",
             POST,
             "/admin/v1/cluster/upgrade",
-            "Use what only the new version has",
+            "Upgrade the cluster version to enable new features",
         )
         .answers::<Upgraded>()
         .or(&[409]),
@@ -224,7 +224,7 @@ fn of_cluster() -> Vec<Operation> {
             "changeNode",
             POST,
             "/admin/v1/cluster/nodes/{node}/{what}",
-            "Drain a node, take that back, or remove it",
+            "Drain, undrain or remove a node",
         )
         .place::<u64>("node")
         .place::<NodeChange>("what")
@@ -240,12 +240,12 @@ fn of_buckets() -> Vec<Operation> {
     let compression = "/admin/v1/buckets/{bucket}/compression";
     let quota = "/admin/v1/quotas/{kind}/{name}";
     vec![
-        operation("buckets", GET, "/admin/v1/buckets", "All buckets").answers::<AllBuckets>(),
+        operation("buckets", GET, "/admin/v1/buckets", "List all buckets").answers::<AllBuckets>(),
         operation(
             "compression",
             GET,
             compression,
-            "How a bucket is compressed",
+            "Get a bucket's compression setting",
         )
         .answers::<Compression>()
         .or(&[404]),
@@ -253,7 +253,7 @@ fn of_buckets() -> Vec<Operation> {
             "setCompression",
             PUT,
             compression,
-            "Compress what is written from now on",
+            "Set the compression of a bucket's new objects",
         )
         .query::<buckets::Change>()
         .answers::<Compression>()
@@ -262,28 +262,28 @@ fn of_buckets() -> Vec<Operation> {
             "usage",
             GET,
             "/admin/v1/usage",
-            "What tenants and buckets store",
+            "Get the usage of tenants and buckets",
         )
         .answers::<AllUsage>(),
         operation(
             "usageHistory",
             GET,
             "/admin/v1/usage/history",
-            "What was stored over the last weeks",
+            "Get the usage history of recent weeks",
         )
         .query::<HistoryOf>()
         .answers::<UsageHistory>()
         .or(&[404]),
-        operation("quota", GET, quota, "Usage and limit of a tenant or bucket")
+        operation("quota", GET, quota, "Get the usage and quota of a tenant or bucket")
             .place::<Kind>("kind")
             .answers::<Quota>()
             .or(&[404, 409]),
-        operation("setQuota", PUT, quota, "Limit it")
+        operation("setQuota", PUT, quota, "Set a quota")
             .place::<Kind>("kind")
             .query::<quotas::Change>()
             .answers::<Quota>()
             .or(&[404, 409]),
-        operation("unsetQuota", DELETE, quota, "Remove the limit")
+        operation("unsetQuota", DELETE, quota, "Remove a quota")
             .place::<Kind>("kind")
             .answers::<Quota>()
             .or(&[404, 409]),
@@ -298,17 +298,17 @@ fn of_targets() -> Vec<Operation> {
             "targets",
             GET,
             "/admin/v1/targets",
-            "Where events are sent to, and how far they are",
+            "List event targets and their delivery progress",
         )
         .answers::<Targets>(),
-        operation("putTarget", PUT, target, "Define a target, or replace it")
+        operation("putTarget", PUT, target, "Create or replace a target")
             .body::<TargetRequest>()
             .answers::<TargetDone>(),
         operation(
             "deleteTarget",
             DELETE,
             target,
-            "Delete a target that no rule names",
+            "Delete a target that no rule refers to",
         )
         .query::<Deleting>()
         .answers::<TargetDone>()
@@ -333,17 +333,17 @@ fn of_replication() -> Vec<Operation> {
             "sites",
             GET,
             "/admin/v1/sites",
-            "Stores elsewhere to which buckets may be replicated",
+            "List the sites that buckets can be replicated to",
         )
         .answers::<Sites>(),
-        operation("putSite", PUT, site, "Define a site, or replace it")
+        operation("putSite", PUT, site, "Create or replace a site")
             .body::<SiteRequest>()
             .answers::<SiteDone>(),
         operation(
             "deleteSite",
             DELETE,
             site,
-            "Delete a site to which nothing is replicated",
+            "Delete a site that no bucket is replicated to",
         )
         .query::<sites::Deleting>()
         .answers::<SiteDone>()
@@ -352,7 +352,7 @@ fn of_replication() -> Vec<Operation> {
             "testSite",
             POST,
             "/admin/v1/sites/{site}/test",
-            "Ask a site whether it takes the access key",
+            "Check that a site accepts the access key",
         )
         .answers::<SiteDone>()
         .or(&[404, 409]),
@@ -360,14 +360,14 @@ fn of_replication() -> Vec<Operation> {
             "replication",
             GET,
             "/admin/v1/replication",
-            "What is replicated where, what waits and what failed",
+            "List replication destinations, backlogs and failures",
         )
         .answers::<Links>(),
         operation(
             "resync",
             POST,
             "/admin/v1/replication/{bucket}/resync",
-            "Copy what the destinations of a bucket lack, existing objects too",
+            "Copy everything that a bucket's destinations are missing, including existing objects",
         )
         .answers::<Begun>()
         .or(&[404, 409]),
@@ -382,7 +382,7 @@ fn of_identity() -> Vec<Operation> {
     let (tenants, users) = ("/admin/v1/tenants", "/admin/v1/users");
     let (keys, policy) = ("/admin/v1/access-keys", "/admin/v1/policies/{policy}");
     vec![
-        operation("tenants", GET, tenants, "Tenants that the caller sees").answers::<Tenants>(),
+        operation("tenants", GET, tenants, "List the tenants visible to the caller").answers::<Tenants>(),
         operation("createTenant", POST, tenants, "Create a tenant")
             .body::<TenantRequest>()
             .answers::<Done>()
@@ -395,7 +395,7 @@ fn of_identity() -> Vec<Operation> {
         )
         .answers::<Done>()
         .or(&[404, 409]),
-        operation("users", GET, users, "Users, without their keys")
+        operation("users", GET, users, "List users, without their keys")
             .query::<OfTenant>()
             .answers::<Users>()
             .or(&[404]),
@@ -407,7 +407,7 @@ fn of_identity() -> Vec<Operation> {
             "deleteUser",
             DELETE,
             "/admin/v1/users/{user}",
-            "Delete a user and its keys. Its buckets stay",
+            "Delete a user and its keys. Its buckets are kept",
         )
         .query::<OfTenant>()
         .answers::<Done>()
@@ -416,13 +416,13 @@ fn of_identity() -> Vec<Operation> {
             "changeUser",
             POST,
             "/admin/v1/users/{user}/{what}",
-            "Refuse all keys of a user, or accept them again",
+            "Disable or enable a user and all of its keys",
         )
         .place::<Turn>("what")
         .query::<OfTenant>()
         .answers::<Done>()
         .or(&[404, 409]),
-        operation("accessKeys", GET, keys, "Access keys, without secrets")
+        operation("accessKeys", GET, keys, "List access keys, without secrets")
             .query::<OfUser>()
             .answers::<AccessKeys>()
             .or(&[404]),
@@ -442,7 +442,7 @@ fn of_identity() -> Vec<Operation> {
             "rotateAccessKey",
             POST,
             "/admin/v1/access-keys/{key}/rotate",
-            "Give a key another secret. The old one is refused at once",
+            "Rotate a key's secret. The old secret stops working immediately",
         )
         .answers::<KeyAnswer>()
         .or(&[404, 409]),
@@ -450,7 +450,7 @@ fn of_identity() -> Vec<Operation> {
             "editAccessKey",
             POST,
             "/admin/v1/access-keys/{key}/edit",
-            "Give a key a secret of your choice, another end, or another policy that narrows it",
+            "Change a key's secret, expiration or restricting policy",
         )
         .body::<KeyEdit>()
         .answers::<Done>()
@@ -459,7 +459,7 @@ fn of_identity() -> Vec<Operation> {
             "changeAccessKey",
             POST,
             "/admin/v1/access-keys/{key}/{what}",
-            "Refuse a key, or accept it again",
+            "Disable or enable an access key",
         )
         .place::<Turn>("what")
         .answers::<Done>()
@@ -468,16 +468,16 @@ fn of_identity() -> Vec<Operation> {
             "explain",
             GET,
             "/admin/v1/explain",
-            "Whether somebody may do something, why, and what would allow it",
+            "Show whether a request would be allowed, why, and what would allow it",
         )
         .query::<Question>()
         .answers::<Explained>()
         .or(&[404, 409]),
-        operation("policies", GET, "/admin/v1/policies", "Names of policies")
+        operation("policies", GET, "/admin/v1/policies", "List policies")
             .query::<OfTenant>()
             .answers::<Policies>()
             .or(&[404]),
-        operation("policy", GET, policy, "The text of a policy")
+        operation("policy", GET, policy, "Get a policy")
             .query::<OfTenant>()
             .answers::<PolicyDocument>()
             .or(&[404]),
@@ -490,7 +490,7 @@ fn of_identity() -> Vec<Operation> {
             "deletePolicy",
             DELETE,
             policy,
-            "Delete a policy that no user has",
+            "Delete a policy that is not attached to any user",
         )
         .query::<OfTenant>()
         .answers::<Done>()
@@ -499,7 +499,7 @@ fn of_identity() -> Vec<Operation> {
             "changePolicy",
             POST,
             "/admin/v1/policies/{policy}/{what}",
-            "Give a policy to a user, or take it away",
+            "Attach a policy to a user, or detach it",
         )
         .place::<Give>("what")
         .query::<ToUser>()

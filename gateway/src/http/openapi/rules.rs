@@ -1,11 +1,12 @@
-//! What the key-value API takes beyond the types of its documents. `http/kv` decides; this is for the description.
+//! Constraints on key-value documents beyond their types. They are only for the OpenAPI
+//! description; `http/kv` does the validation.
 
 use serde_json::{Value, json};
 
 /// `BUCKET/KEY`.
 pub const KEY: &str = r"^[^/]+/[\s\S]+$";
 pub const REVISION: &str = "^[0-9a-f]{16}$";
-/// Some longer ones are taken, too.
+/// Some longer values are accepted too.
 pub const TTL: &str = "^(never|[1-9][0-9]{0,11}ms|[1-9][0-9]{0,8}s|[1-9][0-9]{0,6}m|[1-9][0-9]{0,4}h|[1-9][0-9]{0,3}d)$";
 pub const BASE64: &str =
     "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
@@ -16,7 +17,7 @@ pub fn one_of(fields: &[&str]) -> Value {
     alone.collect()
 }
 
-/// What a write of a document can consist of.
+/// The valid field combinations of a write.
 pub fn write_or_delete() -> Value {
     json!([
         { "required": ["put"], "not": { "required": ["delete"] }, "oneOf": one_of(&["value", "value64"]) },

@@ -1,8 +1,8 @@
-//! What a request says about the ACL: a name that S3 knows, or grants.
+//! The ACL in a request: a canned ACL or explicit grants.
 
 use super::{Acl, Grant, Grantee, Permission};
 
-/// The ACLs that S3 has names for.
+/// S3's canned ACLs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Canned {
     Private,
@@ -11,7 +11,7 @@ pub enum Canned {
     AuthenticatedRead,
     BucketOwnerRead,
     BucketOwnerFullControl,
-    /// Of buckets alone.
+    /// Only for buckets.
     LogDeliveryWrite,
 }
 
@@ -35,7 +35,7 @@ impl Canned {
         Self::ALL[self as usize].1
     }
 
-    /// `owner`: of what gets the ACL.
+    /// `owner` is the owner of the resource that gets the ACL.
     fn grants(self, owner: &str, bucket_owner: &str) -> Acl {
         let mut acl = Acl::private(owner);
         let mut grant = |grantee, permission| {
@@ -66,7 +66,7 @@ impl Canned {
     }
 }
 
-/// What a request says about the ACL.
+/// The ACL that a request specifies.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Asked {
     #[default]
@@ -76,13 +76,13 @@ pub enum Asked {
         acl: Acl,
         /// The owner that a document names.
         owner: Option<String>,
-        /// Where they stand, for errors.
+        /// Where the grants were specified, for error messages.
         place: &'static str,
     },
 }
 
 impl Asked {
-    /// The ACL that this means. `None`: that which everything has at first.
+    /// Resolves the request to an ACL. `None` means the default ACL.
     pub fn acl(&self, owner: &str, bucket_owner: &str) -> Option<Acl> {
         let acl = match self {
             Asked::Nothing => return None,
@@ -92,7 +92,7 @@ impl Asked {
         Some(acl).filter(|acl| *acl != Acl::private(owner))
     }
 
-    /// Whether it lets others in than the owners of object and bucket.
+    /// Whether it grants access to anyone other than the object and bucket owners.
     pub fn opens(&self) -> bool {
         match self {
             Asked::Nothing => false,
@@ -104,18 +104,19 @@ impl Asked {
         }
     }
 
-    /// Whether it lets in everybody.
+    /// Whether it grants public access.
     pub fn is_public(&self) -> bool {
         self.acl("", "").is_some_and(|acl| acl.is_public())
     }
 
-    /// Whether it is a document that names somebody else as the owner.
+    /// Whether it is a document that names a different owner.
     pub fn names_other_owner(&self, owner: &str) -> bool {
         matches!(self, Asked::Grants { owner: Some(said), .. } if said != owner)
     }
 
-    /// Whether it is true of something without an ACL, or is true because a policy says the same (`public-read`, which is checked
-    /// elsewhere). Otherwise what it says.
+    /// Describes the part of the request that needs ACLs to be enabled. `None` if the request
+    /// already holds without an ACL, or holds because a policy grants the same (`public-read`,
+    /// which is checked elsewhere).
     pub fn needs_acls(&self, owner: &str) -> Option<String> {
         match self {
             Asked::Nothing
@@ -146,9 +147,9 @@ mod tests {
         acl.iter().flat_map(|acl| acl.iter().map(shown)).collect()
     }
 
-    /// As AWS's table of canned ACLs has it.
+    /// Follows AWS's table of canned ACLs.
     #[test]
-    fn a_canned_acl_stands_for_its_grants() {
+    fn canned_acl_expands_to_its_grants() {
         const OWNER: &str = "Id(\"writer\") FULL_CONTROL";
         for (name, grants) in [
             ("private", &[][..]),

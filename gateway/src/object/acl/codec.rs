@@ -1,6 +1,7 @@
-//! ACLs and ownership as bytes.
+//! Encodes and decodes ACLs and ownership.
 //!
-//! What is kept with an object shares its bytes with the tags, in fields of other numbers: each is read without the other.
+//! An object's ACL shares its bytes with the tags but uses different field numbers, so each can be
+//! decoded without the other.
 
 use bytes::{Bytes, BytesMut};
 use minikv_core::ids::TenantId;
@@ -11,7 +12,7 @@ use crate::object::record::RecordError;
 use crate::object::tags::Tags;
 
 impl Ownership {
-    /// As a bucket's settings store it.
+    /// The number stored in a bucket's settings.
     pub(in crate::object) fn number(self) -> u32 {
         self as u32 + 1
     }
@@ -72,7 +73,7 @@ impl Acl {
                     grantee,
                     permission,
                 }),
-                _ => Err(RecordError::new("a grant of its ACL is unknown")),
+                _ => Err(RecordError::new("its ACL has an unknown grant")),
             }
         };
         let grants: Result<_, _> = stored.grants.into_iter().map(grant).collect();
@@ -81,7 +82,7 @@ impl Acl {
 }
 
 impl ObjectAcl {
-    /// The bytes that the core keeps beside a version.
+    /// The bytes that the core stores with a version.
     pub fn encode_with(&self, tags: &Tags) -> Bytes {
         let tags = tags.encode();
         if *self == ObjectAcl::default() {
@@ -95,7 +96,7 @@ impl ObjectAcl {
         bytes.freeze()
     }
 
-    /// From the same bytes.
+    /// Decodes the bytes written by `encode_with`.
     pub fn decode(bytes: &[u8]) -> Result<ObjectAcl, RecordError> {
         if bytes.is_empty() {
             return Ok(ObjectAcl::default());
@@ -130,7 +131,7 @@ impl ObjectAcl {
 }
 
 pub(in crate::object) mod wire {
-    //! The bytes. Numbers are final.
+    //! The stored format. Field numbers must never change.
 
     use crate::object::etag::{hex, unhex};
 
@@ -160,14 +161,14 @@ pub(in crate::object) mod wire {
     pub struct ObjectAcl {
         #[prost(message, optional, tag = "1")]
         pub acl: Option<Acl>,
-        /// Its canonical id alone.
+        /// Only the canonical ID is set.
         #[prost(message, optional, tag = "2")]
         pub owner: Option<Grant>,
         #[prost(uint64, tag = "3")]
         pub tenant: u64,
     }
 
-    /// The bytes beside a version, without the tags, which have the number 1.
+    /// The bytes stored with a version, except for the tags, which are field 1.
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Kept {
         #[prost(message, optional, tag = "2")]
@@ -196,7 +197,7 @@ pub(in crate::object) mod wire {
         }
     }
 
-    /// `None`: these are not 64 hex digits, small ones.
+    /// `None` unless the ID is 64 lowercase hex digits.
     fn packed(id: &str) -> Option<Vec<u8>> {
         let bytes = unhex::<32>(id)?;
         (hex(&bytes) == id).then(|| bytes.to_vec())
@@ -212,7 +213,7 @@ mod tests {
     use crate::object::tags::Tagged;
 
     #[test]
-    fn an_acl_has_at_most_a_hundred_grants() {
+    fn acl_has_at_most_100_grants() {
         let grant = |number: usize| Grant {
             grantee: Grantee::Id(format!("{number:064x}")),
             permission: Permission::FullControl,
@@ -227,7 +228,7 @@ mod tests {
                 id: "o".repeat(128),
             }),
         };
-        // The longest tags that there can be.
+        // The longest possible tags.
         let tag = |n| {
             (
                 format!("{n}{}", "\u{4e00}".repeat(127)),
@@ -238,9 +239,9 @@ mod tests {
         assert!(kept.encode_with(&tags).len() <= 16 << 10);
     }
 
-    /// The format is final.
+    /// The format must never change.
     #[test]
-    fn the_bytes_of_acls_never_change() {
+    fn acl_encoding_is_stable() {
         let tags = Tags::new(Tagged::Object, vec![("a".into(), "1".into())]).unwrap();
         let none = ObjectAcl::default();
         assert_eq!(none.encode_with(&tags), tags.encode());
@@ -278,9 +279,10 @@ mod tests {
         }
     }
 
-    /// Of a newer build, or damaged: it might open what is shut.
+    /// An unknown grant comes from a newer build or from corruption. Guessing its meaning could
+    /// grant access.
     #[test]
-    fn an_unknown_grant_cannot_be_read() {
+    fn unknown_grant_fails_to_decode() {
         for (permission, group) in [(0, 1), (6, 1), (1, 4)] {
             let grant = wire::Grant {
                 permission,

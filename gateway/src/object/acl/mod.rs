@@ -1,11 +1,13 @@
-//! Access control lists: what a bucket or an object grants to others than its owner.
+//! Access control lists: the permissions that a bucket or object grants to users other than its
+//! owner.
 //!
 //! ```text
 //!   x-amz-acl: public-read    --.
-//!   x-amz-grant-read: id=...  ---+--> Asked ── whose is it? ──> Acl --> in the settings of a bucket, or beside the tags of an object
+//!   x-amz-grant-read: id=...  ---+--> Asked ── resolve owner ──> Acl --> in the settings of a bucket, or beside the tags of an object
 //!   <AccessControlPolicy>...  --'
 //! ```
-//! Always true: at most 100 grants; the ACL that everything has at first, its owner's FULL_CONTROL, takes no bytes.
+//! Always true: an ACL has at most 100 grants, and the default ACL (FULL_CONTROL for the owner)
+//! takes no space.
 //!
 //! Elsewhere: what a grant allows, and to whom (`auth::acl`).
 
@@ -17,19 +19,20 @@ use minikv_core::ids::TenantId;
 pub use asked::{Asked, Canned};
 pub(super) use codec::wire;
 
-/// Grants of an ACL, as in S3.
+/// Maximum grants per ACL, as in S3.
 const MAX_GRANTS: usize = 100;
-/// Of an encoded ACL, in bytes: a hundred users of the directory. It shares 16 KiB with the tags of an object.
+/// Maximum size of an encoded ACL: enough for 100 directory users. It shares 16 KiB with an
+/// object's tags.
 const MAX_BYTES: usize = 4096;
 
-/// Who may set ACLs, and whose a new object is.
+/// Whether ACLs are enabled, and who owns a new object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ownership {
-    /// Nobody: ACLs are disabled, and the bucket's owner owns everything in it.
+    /// ACLs are disabled, and the bucket owner owns every object.
     BucketOwnerEnforced,
-    /// A writer who sends `bucket-owner-full-control` gives its object to the bucket's owner.
+    /// The bucket owner owns objects that are written with `bucket-owner-full-control`.
     BucketOwnerPreferred,
-    /// Who writes an object owns it.
+    /// The writer owns the object.
     ObjectWriter,
 }
 
@@ -57,11 +60,11 @@ impl Ownership {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Grantee {
-    /// A user, or all of a tenant, by its canonical id.
+    /// A user or a whole tenant, by canonical ID.
     Id(String),
-    /// Everybody, with a key or without.
+    /// Anyone, including anonymous users.
     AllUsers,
-    /// Everybody with a key.
+    /// Any authenticated user.
     AuthenticatedUsers,
     /// Writes access logs.
     LogDelivery,
@@ -101,13 +104,13 @@ pub struct Grant {
     pub permission: Permission,
 }
 
-/// Grants, in the order in which they were put.
+/// Grants, in the order in which they were specified.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Acl(Vec<Grant>);
 
-/// More than 100 grants, or longer than they may be together.
+/// More than 100 grants, or too large when encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("An ACL has at most {MAX_GRANTS} grants; write a bucket policy for more")]
+#[error("An ACL can have at most {MAX_GRANTS} grants; use a bucket policy for more")]
 pub struct TooManyGrants;
 
 impl Acl {
@@ -119,7 +122,7 @@ impl Acl {
         }
     }
 
-    /// The ACL that everything has at first.
+    /// The default ACL.
     pub fn private(owner: &str) -> Acl {
         Acl(vec![Grant {
             grantee: Grantee::Id(owner.to_owned()),
@@ -131,13 +134,13 @@ impl Acl {
         self.0.iter()
     }
 
-    /// Whether it grants anything to everybody, or to everybody with a key.
+    /// Whether it grants anything to all users or to all authenticated users.
     pub fn is_public(&self) -> bool {
         let public = [Grantee::AllUsers, Grantee::AuthenticatedUsers];
         self.iter().any(|grant| public.contains(&grant.grantee))
     }
 
-    /// Whether it grants anything to others than the owner.
+    /// Whether it grants anything to anyone other than the owner.
     pub fn has_others(&self, owner: &str) -> bool {
         self.iter()
             .any(|grant| !matches!(&grant.grantee, Grantee::Id(id) if id == owner))
@@ -151,11 +154,12 @@ pub struct Owner {
     pub id: String,
 }
 
-/// What is kept with an object in a bucket with ACLs. It lies beside the tags, because it changes as they do.
+/// An object's owner and ACL in a bucket with ACLs. Stored with the tags, because it changes the
+/// same way.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ObjectAcl {
-    /// None: who owns the bucket.
+    /// `None` means the bucket owner.
     pub owner: Option<Owner>,
-    /// None: that which everything has at first.
+    /// `None` means the default ACL.
     pub acl: Option<Acl>,
 }

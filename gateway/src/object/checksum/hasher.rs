@@ -1,4 +1,4 @@
-//! One pass over the bytes, for all checksums of a body.
+//! Computes all checksums of a body in one pass.
 
 use crc_fast::CrcAlgorithm;
 use md5::{Digest, Md5};
@@ -74,7 +74,7 @@ pub struct Digests {
     pub md5: [u8; 16],
     /// What is stored and returned.
     pub checksum: Checksum,
-    /// The checksum that the part's upload needs, if that is another one.
+    /// The checksum that the part's upload requires, if it uses a different algorithm.
     pub extra: Option<Checksum>,
     /// Length of the body.
     pub len: u64,
@@ -84,7 +84,7 @@ pub struct Hasher {
     claims: Claims,
     /// For the ETag.
     md5: Md5State,
-    /// Of the checksum that is stored and returned.
+    /// The algorithm of the checksum that is stored and returned.
     main: Algorithm,
     extra: Option<Algorithm>,
     /// All algorithms that are needed besides MD5, each once.
@@ -114,13 +114,13 @@ impl Hasher {
         }
     }
 
-    /// Whether all but the MD5 takes about as long as a copy of the bytes.
+    /// Whether all hashes except MD5 are about as fast as copying the bytes.
     pub fn is_quick(&self) -> bool {
         let mut all = self.running.iter();
         all.all(|(_, running)| matches!(running, Running::Crc(..)))
     }
 
-    /// Takes the MD5 of the whole body, from who has computed it together with others.
+    /// Sets the MD5 of the whole body, which the caller has computed in parallel with other bodies.
     pub fn set_md5(&mut self, md5: Md5State) {
         self.md5 = md5;
     }
@@ -140,7 +140,7 @@ impl Hasher {
         assert_eq!(
             self.md5.bytes_hashed(),
             self.len,
-            "the MD5 is of the whole body"
+            "the MD5 must cover the whole body"
         );
         let md5 = self.md5.finalize();
         let mut sums = vec![Checksum::full(Algorithm::Md5, md5.to_vec())];

@@ -1,6 +1,8 @@
-//! MD5 of several bodies at once, each in a lane of the CPU's vectors. Sixteen take less time than two do one after the other. Pure.
+//! Computes the MD5 of several bodies at once, one per SIMD lane. Sixteen bodies take less time
+//! than two hashed sequentially. Pure.
 //!
-//! Elsewhere: which bodies come together (`store::md5`); the figures (`docs/decisions/hashing.md`).
+//! Elsewhere: which bodies are hashed together (`store::md5`); measurements
+//! (`docs/decisions/hashing.md`).
 
 use std::sync::LazyLock;
 
@@ -11,7 +13,7 @@ const BLOCK: usize = 64;
 
 static ENGINE: LazyLock<Md5Many> = LazyLock::new(Md5Many::new);
 
-/// The next bytes of a body, and whose they are.
+/// The next bytes of a body, and their owner.
 pub struct Lane<T> {
     pub state: Md5State,
     pub bytes: Bytes,
@@ -35,7 +37,8 @@ pub fn hash_together<T>(mut lanes: Vec<Lane<T>>, mut done: impl FnMut(T, Md5Stat
 }
 
 fn advance<T>(lanes: &mut [Lane<T>], len: usize) {
-    // Free lanes hash a body once more: the library is up to ten times slower if a vector is not full.
+    // Fill unused SIMD lanes with duplicates: the library is up to ten times slower if a vector is
+    // not full.
     let width = match lanes.len() {
         count @ ..=8 => count.next_multiple_of(ENGINE.lanes().min(8)),
         count => count.next_multiple_of(ENGINE.lanes()),
@@ -57,9 +60,10 @@ mod tests {
 
     use super::*;
 
-    /// Against RustCrypto's MD5: any number of lanes, lengths, alignments, and bytes that came before. `MINIKV_MD5_CASES` asks for more.
+    /// Compares with RustCrypto's MD5 for varying numbers of bodies, lengths, alignments and
+    /// preceding bytes. Set `MINIKV_MD5_CASES` to run more cases.
     #[test]
-    fn an_etag_does_not_depend_on_what_else_is_uploaded() {
+    fn etag_does_not_depend_on_concurrent_uploads() {
         let cases = std::env::var("MINIKV_MD5_CASES").ok();
         let cases: u64 = cases.and_then(|cases| cases.parse().ok()).unwrap_or(3000);
         let mut rng = Rng::new(20);

@@ -7,7 +7,7 @@
 //! ```
 //! Always true:
 //! * every version has one checksum: the client's algorithm, or CRC64NVME when it named none (as S3 does);
-//! * every claim is verified, or the write is refused; so is one without its declared trailer;
+//! * a write is rejected unless every claim is verified and its declared trailer is present;
 //! * bytes are hashed once for each algorithm, even if several claims use it (a signed payload hash and
 //!   `x-amz-checksum-sha256` are the same SHA-256).
 
@@ -32,7 +32,7 @@ pub enum Algorithm {
     Sha1,
     Sha256,
     Sha512,
-    /// Beside `Content-MD5`, which is checked and not stored.
+    /// Separate from `Content-MD5`, which is verified but not stored.
     Md5,
     /// XXH64.
     XxHash64,
@@ -112,7 +112,7 @@ impl Algorithm {
         }
     }
 
-    /// For a multipart upload that names the algorithm alone.
+    /// For a multipart upload that specifies only the algorithm.
     pub const fn default_kind(self) -> Kind {
         match self {
             Algorithm::Crc64Nvme => Kind::FullObject,
@@ -120,7 +120,8 @@ impl Algorithm {
         }
     }
 
-    /// S3's rules: only CRCs of parts can be combined into that of the whole object, and CRC64NVME is always combined.
+    /// S3's rules: only CRCs of parts can be combined into a full-object checksum, and CRC64NVME is
+    /// always combined.
     pub const fn allows(self, kind: Kind) -> bool {
         match kind {
             Kind::FullObject => self.crc().is_some(),
