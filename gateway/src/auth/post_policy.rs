@@ -1,10 +1,12 @@
-//! The policy of a browser form: what the holder of the form may upload in its signer's name.
+//! The POST policy of a browser form, which limits what its holder may upload on the signer's
+//! behalf.
 //!
 //! Always true:
-//! * an upload passes only if every condition holds and every field of the form has a condition;
-//! * a policy with a condition that cannot be read lets nothing pass.
+//! * an upload is allowed only if every condition holds and every field of the form has a
+//!   condition;
+//! * a policy with a malformed condition allows nothing.
 //!
-//! Pure. `authenticate_form` verifies the signature.
+//! No I/O. `authenticate_form` verifies the signature.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -35,12 +37,12 @@ pub struct Policy {
     conditions: Vec<Condition>,
 }
 
-/// Why an upload is refused.
+/// Why an upload is rejected.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PolicyError {
     #[error("Invalid Policy: {0}")]
     Malformed(&'static str),
-    /// With the line.
+    /// Includes the line number.
     #[error("Invalid Policy: Invalid JSON: {0}")]
     Json(String),
     #[error("Invalid Policy: {0}")]
@@ -71,7 +73,7 @@ impl Policy {
         let json: Value =
             serde_json::from_str(&json).map_err(|error| PolicyError::Json(error.to_string()))?;
         let Value::Object(object) = &json else {
-            return Err(PolicyError::Malformed("Invalid JSON: it is no object"));
+            return Err(PolicyError::Malformed("Invalid JSON: it is not an object"));
         };
         let (mut expiration, mut conditions) = (None, None);
         for (name, value) in object {
@@ -81,7 +83,7 @@ impl Policy {
                 _ => return Err(PolicyError::Malformed("it has an unknown member")),
             };
             if slot.replace(value).is_some() {
-                return Err(PolicyError::Malformed("a member stands there twice"));
+                return Err(PolicyError::Malformed("a member appears more than once"));
             }
         }
         let expires_at = expiration
@@ -246,9 +248,9 @@ mod tests {
             .collect()
     }
 
-    /// Each kind of condition lets its form pass, and no other.
+    /// Each kind of condition accepts a matching form and rejects others.
     #[test]
-    fn a_form_passes_only_if_every_condition_holds() {
+    fn form_is_accepted_only_if_every_condition_holds() {
         let policy = policy(r#"[{"Bucket":"b"},["starts-with","$Key","user/"],["eq","$acl","private"],["content-length-range",1,9],["starts-with","$Content-Type","image/"]]"#).unwrap();
         let form = |key: &str, acl: &str, kind: &str| {
             let fields = fields(&[
@@ -286,16 +288,17 @@ mod tests {
         }
     }
 
-    /// A field that its signer did not think of is refused: it could turn a picture into a page.
+    /// A field that the signer did not anticipate is rejected, since it could turn an image into a
+    /// web page.
     #[test]
-    fn every_field_must_be_named_by_a_condition() {
+    fn every_field_must_have_a_condition() {
         let policy = policy(r#"[{"bucket":"b"},{"key":"k"}]"#).unwrap();
         let extra = fields(&[("bucket", "b"), ("key", "k"), ("x-amz-meta-a", "1")]);
         assert_eq!(
             policy.allow(&extra, NOW),
             Err(PolicyError::Extra("x-amz-meta-a".into()))
         );
-        // And one that he asked for must be there.
+        // A field that the signer required must be present.
         assert!(matches!(
             policy.allow(&fields(&[("bucket", "b")]), NOW),
             Err(PolicyError::Failed(_))
@@ -308,14 +311,14 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_ends_when_it_says() {
+    fn policy_expires_at_its_expiration_time() {
         let policy = policy("[]").unwrap();
         assert_eq!(policy.allow(&[], 1_796_083_200), Ok(None));
         assert_eq!(policy.allow(&[], 1_796_083_201), Err(PolicyError::Expired));
     }
 
     #[test]
-    fn a_policy_that_cannot_be_read_lets_nothing_pass() {
+    fn malformed_policy_allows_nothing() {
         for conditions in [
             "[{}]",
             "{}",
@@ -358,11 +361,11 @@ mod tests {
         let comma = Policy::read(&BASE64.encode("{\n\"conditions\": [],\n}"));
         let said = comma.unwrap_err().to_string();
         assert!(said.contains("trailing comma at line 3"), "{said}");
-        // isoformat() of Python.
+        // Python's isoformat().
         let offset = r#"{"expiration":"2026-12-01T02:00:00+02:00","conditions":[]}"#;
         let read = Policy::read(&BASE64.encode(offset)).unwrap();
         assert_eq!(read.expires_at, 1_796_083_200);
-        // [Text.Encoding]::Unicode of PowerShell.
+        // PowerShell's [Text.Encoding]::Unicode.
         let policy = r#"{"expiration":"2026-12-01T00:00:00Z","conditions":[]}"#;
         let wide: Vec<u8> = policy.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert!(Policy::read(&BASE64.encode(wide)).is_ok());

@@ -17,11 +17,12 @@ pub enum Role {
     Root,
     /// May do everything within its own tenant.
     TenantAdmin,
-    /// Of the config file: may do everything with its own buckets, and with others what their policies say.
+    /// A user from the config file: has full access to its own buckets, and to others as their
+    /// policies allow.
     User,
-    /// Of the directory: may do what its policies say, and the policies of buckets.
+    /// A directory user: has the access that its policies and bucket policies allow.
     Member,
-    /// Has signed nothing, and may do what the policies of buckets allow to everybody.
+    /// Anonymous: has the access that bucket policies allow to the public.
     Nobody,
 }
 
@@ -32,13 +33,14 @@ pub struct Principal {
     pub access_key: Arc<str>,
     pub tenant: TenantId,
     pub role: Role,
-    /// Its canonical id, the owner of what it creates.
+    /// Its canonical ID, which owns everything it creates.
     owner: Arc<str>,
-    /// What the directory says of a `Role::Member`; others have none.
+    /// The directory's record of a `Role::Member`. `None` for other roles.
     pub member: Option<Arc<Member>>,
-    /// The name of its tenant, if the names of that tenant's buckets are its own (`tenancy::tenant`).
+    /// The name of its tenant, if that tenant has its own bucket namespace (`tenancy::tenant`).
     pub own_names: Option<Arc<str>>,
-    /// Of a caller with temporary credentials, or with a token: all else here is its parent's.
+    /// Set for a caller with temporary credentials or a token. All other fields then describe its
+    /// parent.
     pub session: Option<Arc<Session>>,
 }
 
@@ -56,7 +58,7 @@ impl Principal {
         }
     }
 
-    /// Who sends a request without a signature.
+    /// The principal of unsigned requests.
     pub fn nobody() -> &'static Arc<Principal> {
         static NOBODY: LazyLock<Arc<Principal>> = LazyLock::new(|| {
             Arc::new(Principal {
@@ -84,7 +86,7 @@ impl Principal {
         }
     }
 
-    /// A user with a canonical id of its own. Only root can use its buckets, too.
+    /// A user with its own canonical ID. Only it and root can use its buckets.
     pub fn user(access_key: &str, tenant: TenantId, canonical_id: &str) -> Principal {
         Principal {
             access_key: access_key.into(),
@@ -115,7 +117,8 @@ impl Principal {
         }
     }
 
-    /// The same in a tenant with bucket names of its own. `None`: its names are everybody's.
+    /// The same principal in a tenant with its own bucket namespace. `None` means the global
+    /// namespace.
     pub fn with_own_names(self, tenant: Option<&str>) -> Principal {
         Principal {
             own_names: tenant.map(Arc::from),
@@ -123,7 +126,7 @@ impl Principal {
         }
     }
 
-    /// The same caller with what narrows it.
+    /// The same principal, restricted by a session.
     pub fn in_session(&self, session: Arc<Session>) -> Principal {
         Principal {
             session: Some(session),
@@ -137,7 +140,7 @@ impl Principal {
         session.map_or(&self.access_key, |session| &session.access_key)
     }
 
-    /// Whether what it may do can depend on the tags of an object.
+    /// Whether its permissions can depend on an object's tags.
     pub fn asks_object_tags(&self) -> bool {
         self.policies().any(Policy::asks_object_tags)
     }
@@ -151,15 +154,15 @@ impl Principal {
         of_member.chain(self.session.iter().flat_map(|session| &session.policies))
     }
 
-    /// When its key, its session or its token ends, in ms since 1970.
+    /// When its key, session or token expires, in ms since 1970.
     pub fn ends_ms(&self) -> Option<u64> {
         let session = self.session.as_ref();
         let session = session.map(|session| session.expires.saturating_mul(1_000));
         self.key_ends_ms().into_iter().chain(session).min()
     }
 
-    /// When the keys end that it makes. One that was borrowed for some hours must leave nothing behind; the console's sessions belong to
-    /// whoever has the key.
+    /// The latest expiry for keys that it creates. Temporary credentials must leave nothing behind
+    /// that outlasts them. Console sessions are exempt, because they belong to the key's holder.
     pub fn grants_until_ms(&self) -> Option<u64> {
         let session = self.session.as_ref();
         match session.is_some_and(|session| session.of_console) {

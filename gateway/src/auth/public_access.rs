@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn policy_is_public_where_an_allow_is_not_cancelled_by_a_deny() {
+    fn policy_is_public_where_an_allow_is_not_canceled_by_a_deny() {
         let get = "s3:GetObject";
         let allow = |action, path| statement("Allow", action, path, &json!({}));
         let deny = |action, path| statement("Deny", action, path, &json!({}));

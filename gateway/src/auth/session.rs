@@ -1,17 +1,21 @@
-//! Temporary credentials (STS): an access key, a secret and a token for some hours, made from a lasting access key, its parent.
+//! Temporary credentials (STS): an access key, secret and token that are valid for a few hours,
+//! derived from a long-term access key, their parent.
 //!
 //! ```text
-//!   key       of a master key of the ring, bound to the parent's access key and secret
-//!   token     base64url( master key's id | HMAC-SHA256(key, access key, body) | body )      body: whose, until when, with which policies
+//!   key       derived from a master key of the ring, bound to the parent's access key and secret
+//!   token     base64url( master key's id | HMAC-SHA256(key, access key, body) | body )      body: parent, expiry, policies
 //!   secret    base64url( HMAC-SHA256(key, access key) )
 //! ```
-//! Nothing is stored: every gateway of a cluster has the ring and finds the parent, so it can check a token.
+//! Nothing is stored: every gateway of a cluster has the key ring and can look up the parent, so it
+//! can verify a token.
 //!
 //! Always true:
-//! * a session may do what its parent may do at that moment, and no more than its policies allow. When the parent is disabled, deleted or
-//!   gets another secret, its sessions end;
-//! * a token is good for its own access key only, and a field that this build does not know makes it invalid: it could be a restriction;
-//! * only servers make tokens, and who has one learns nothing with which the parent's secret could be guessed.
+//! * a session has its parent's current permissions, limited by its own policies. Sessions end when
+//!   the parent is disabled, deleted or rotated;
+//! * a token is valid only for its own access key, and a field that this build does not know
+//!   invalidates it, because the field could be a restriction;
+//! * only servers create tokens, and a token reveals nothing that helps to guess the parent's
+//!   secret.
 
 use std::sync::Arc;
 
@@ -33,43 +37,46 @@ use super::principal::{Role, account_number};
 use crate::object::encryption::keys::{MasterKey, MasterKeyId};
 use crate::object::encryption::ring::KeyRing;
 
-/// Bytes of a token's body. Its base64 must leave room for other headers (`s3::header_rules`).
+/// Maximum size of a token's body in bytes. Its base64 encoding must leave space for other headers
+/// (`s3::header_rules`).
 pub const LONGEST_BODY: usize = 4_400;
 
 const ID_BYTES: usize = 8;
 const MAC_BYTES: usize = 32;
 
-/// What sets the holder of temporary credentials, or of a token for the HTTP port, apart from its parent.
+/// How the holder of temporary credentials, or of a token for the HTTP port, differs from its
+/// parent.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Session {
-    /// With which its requests are signed.
+    /// The access key that signs its requests.
     pub access_key: Arc<str>,
     /// In seconds since 1970.
     pub issued: u64,
     pub expires: u64,
-    /// Role and name that AssumeRole was asked for: `ROLE/NAME`.
+    /// The role and session name passed to AssumeRole: `ROLE/NAME`.
     pub role: Option<String>,
-    /// What it may do of what its parent may: each of them must allow it.
+    /// Policies that restrict the parent's permissions. Every one of them must allow an action.
     pub policies: Vec<Policy>,
-    /// Of the console: its holder has shown the secret, so what they make lasts as if they had signed the request.
+    /// A console session. Its holder has presented the secret, so anything they create lasts as if
+    /// they had signed the request.
     pub of_console: bool,
 }
 
-/// What a client gets.
+/// The credentials returned to a client.
 pub struct Credentials {
     pub access_key: String,
     pub secret_key: SecretString,
     pub token: String,
     /// In seconds since 1970.
     pub expires: u64,
-    /// How much of the longest body is used, in percent.
+    /// The body's size, as a percentage of the maximum.
     pub packed: usize,
 }
 
 /// The token would not fit into the headers of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "the policies of this session take {0} bytes of its token, which has room for {LONGEST_BODY}: use wildcards, or fewer statements"
+    "the policies of this session need {0} bytes in its token, but the limit is {LONGEST_BODY}: use wildcards or fewer statements"
 )]
 pub struct TooLarge(pub usize);
 
@@ -86,7 +93,8 @@ struct Body {
 }
 
 impl Session {
-    /// Whether its policies allow this to `caller`, whose session it is. Its parent must be allowed to do it, too.
+    /// Whether the session's policies allow this action to `caller`, its holder. The parent must
+    /// also be allowed to perform it.
     pub fn allows(
         &self,
         caller: &Caller,
@@ -150,13 +158,13 @@ impl SessionKey {
     }
 }
 
-/// A body is never empty, so the tag of a token is never a secret.
+/// A body is never empty, so a token's tag never equals a secret.
 fn signed(access_key: &str, body: &[u8]) -> Vec<u8> {
     let len = (access_key.len() as u64).to_le_bytes();
     [&len[..], access_key.as_bytes(), body].concat()
 }
 
-/// A new access key, as AWS names those of sessions.
+/// Generates an access key in AWS's format for sessions.
 pub fn draw_access_key() -> String {
     const LETTERS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     let mut bytes = [0; 16];
@@ -165,7 +173,7 @@ pub fn draw_access_key() -> String {
     "ASIA".chars().chain(letters.map(char::from)).collect()
 }
 
-/// Credentials for `session`, whose parent this is.
+/// Creates credentials for `session`, derived from `parent`.
 pub fn make(
     parent: &AccessKey,
     master: &MasterKey,
@@ -179,7 +187,7 @@ pub fn make(
         role: session.role.clone(),
         policies: policies.map(|policy| policy.text().to_owned()).collect(),
     };
-    let body = serde_json::to_vec(&body).expect("texts, numbers and lists of them are JSON");
+    let body = serde_json::to_vec(&body).expect("strings, numbers and lists always serialize to JSON");
     if body.len() > LONGEST_BODY {
         return Err(TooLarge(body.len()));
     }
@@ -194,14 +202,15 @@ pub fn make(
     })
 }
 
-/// The access key that a token says to come from. Nothing is verified.
+/// The parent access key that a token claims. Nothing is verified.
 pub fn claimed_parent(token: &str) -> Option<String> {
     let bytes = BASE64URL.decode(token).ok()?;
     let body: Body = serde_json::from_slice(bytes.get(ID_BYTES + MAC_BYTES..)?).ok()?;
     Some(body.parent)
 }
 
-/// The key of a session, if its token was made for this access key and is still good. `parent`: looks an access key up.
+/// Returns the session's key if the token was issued for this access key and is still valid.
+/// `parent` looks up an access key.
 pub fn open(
     access_key: &str,
     token: &str,
@@ -214,7 +223,7 @@ pub fn open(
     let (master, rest) = bytes.split_first_chunk::<ID_BYTES>().ok_or_else(invalid)?;
     let (tag, text) = rest.split_at_checked(MAC_BYTES).ok_or_else(invalid)?;
     let master = ring.master(MasterKeyId(*master)).ok_or_else(invalid)?;
-    // Says whose key verifies it. Nothing else of it counts before that.
+    // The body identifies the key that verifies it. Nothing else in it is trusted until then.
     let body: Body = serde_json::from_slice(text).map_err(|_| invalid())?;
     let parent = parent(&body.parent);
     let parent = parent.ok_or_else(|| AuthError::UnknownKey(access_key.to_owned()))?;
@@ -274,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_signs_with_its_own_secret_and_says_what_narrows_it() {
+    fn session_signs_with_its_own_secret_and_carries_its_policies() {
         let alice = parent("ALICE", "secret");
         let (session, made) = made(&alice);
         let open = |now| {
@@ -290,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_good_for_its_own_access_key_and_cannot_be_changed() {
+    fn token_is_bound_to_its_access_key_and_tamper_proof() {
         let alice = parent("ALICE", "secret");
         let (_, made) = made(&alice);
         let refused = |access_key: &str, token: &str| {
@@ -316,9 +325,9 @@ mod tests {
         }
     }
 
-    /// A rotated or deleted key takes its sessions along, and no other key can stand in for it.
+    /// Rotating or deleting a key ends its sessions, and no other key can substitute for it.
     #[test]
-    fn a_session_ends_with_its_parent() {
+    fn session_ends_with_its_parent() {
         let (_, made) = made(&parent("ALICE", "secret"));
         let open = |parent| open("ASIA1", &made.token, &ring(), 2_000, |_| parent).unwrap_err();
         assert_eq!(open(Some(parent("ALICE", "rotated"))), AuthError::Token);
@@ -326,9 +335,10 @@ mod tests {
         assert_eq!(open(None), AuthError::UnknownKey("ASIA1".to_owned()));
     }
 
-    /// Root's calls on policies, an owner's bucket, a user's roles: nothing of that reaches past the session's policy.
+    /// The session's policy limits everything, including root's policy calls, an owner's bucket and
+    /// a user's roles.
     #[test]
-    fn whatever_the_parent_may_do_the_policy_must_allow_it_too() {
+    fn session_policy_must_also_allow_what_the_parent_may_do() {
         use minikv_core::ids::TenantId;
 
         use crate::auth::permit::{BucketRules, permit};
@@ -370,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn policies_that_no_request_could_carry_are_refused_when_the_session_is_made() {
+    fn oversized_policies_are_rejected_when_the_session_is_created() {
         let alice = parent("ALICE", "secret");
         let (mut session, _) = made(&alice);
         session.policies = vec![session.policies[0].clone(); 60];

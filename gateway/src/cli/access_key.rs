@@ -90,11 +90,11 @@ struct Named {
     target: Box<TargetArgs>,
 }
 
-/// A time such as `30d`, in seconds.
+/// Parses a duration such as `30d` into seconds.
 fn seconds(text: &str) -> Result<u64, String> {
     let seconds = span::parse(text).map(|span| span.as_secs());
     let seconds = seconds.filter(|seconds| *seconds > 0);
-    seconds.ok_or_else(|| "write a number and a unit, such as 90m, 12h or 30d".to_owned())
+    seconds.ok_or_else(|| "expected a number and a unit, such as 90m, 12h or 30d".to_owned())
 }
 
 pub async fn run(args: AccessKeyArgs, output: Output) -> Result<(), Failure> {
@@ -144,7 +144,7 @@ pub async fn run(args: AccessKeyArgs, output: Output) -> Result<(), Failure> {
             print(output, header, &access_keys, |key| {
                 let mut notes = Vec::new();
                 notes.extend((!key.enabled).then_some("disabled"));
-                notes.extend(key.policy.as_ref().map(|_| "narrowed"));
+                notes.extend(key.policy.as_ref().map(|_| "restricted"));
                 let expires = key.expires.as_deref().map(to_the_second);
                 [
                     key.access_key.clone(),
@@ -174,9 +174,9 @@ fn token(ttl: u64, target: &TargetArgs, output: Output) -> Result<(), Failure> {
     let target = Target::find(target, &Environment::of_process(), Prefer::Environment)?;
     let keys = target.keys()?;
     if keys.session_token.is_some() {
-        let what = "temporary credentials sign no tokens";
+        let what = "temporary credentials cannot sign tokens";
         return Err(Failure::new(Exit::Denied, what.to_owned())
-            .fix("sign with the access key that they were made from: --access-key KEY --secret-key SECRET"));
+            .fix("use the access key that they were created from: --access-key KEY --secret-key SECRET"));
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap_or_default().as_secs();
@@ -198,7 +198,7 @@ fn show(made: &KeyAnswer, output: Output) -> Result<(), Failure> {
         secret_key,
     } = made;
     output.answer(
-        || format!("access key  {access_key}\nsecret key  {secret_key}      (shown only now)"),
+        || format!("access key  {access_key}\nsecret key  {secret_key}      (shown only once)"),
         || json!({ "access_key": access_key, "secret_key": secret_key }),
     )
 }
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_and_tokens_are_good_for_whole_seconds() {
+    fn key_and_token_lifetimes_are_whole_seconds() {
         assert_eq!(seconds("90m"), Ok(5_400));
         assert!(seconds("1500").is_err() && seconds("20ms").is_err());
     }

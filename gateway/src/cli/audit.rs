@@ -1,4 +1,4 @@
-//! `minikv audit`: who changed what, and who was refused.
+//! `minikv audit`: who changed what, and which requests were denied.
 
 use std::collections::HashSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,9 +19,10 @@ use crate::tenancy::audit::verify::Verified;
 
 const PATH: &str = "/admin/v1/audit";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Nodes write what they have each second; with `--follow`, records of this time are asked for again.
+/// Nodes flush their records every second, so `--follow` requests this window again to catch late
+/// ones.
 const LATE_MS: u64 = 10_000;
-/// Clocks of clients may be so wrong.
+/// The maximum assumed clock skew of a client.
 const MAX_SKEW_MS: u64 = 900_000;
 
 #[derive(Args, Debug)]
@@ -122,7 +123,7 @@ pub(super) fn time(text: &str) -> Result<u64, String> {
     ago.map(|ago| now_ms().saturating_sub(ago))
         .or_else(|| dates::parse_rfc3339(text))
         .or_else(|| dates::parse_rfc3339(&format!("{text}T00:00:00Z")))
-        .ok_or_else(|| "write 30m, 24h, 7d, 2026-12-24 or 2026-12-24T10:00:00Z".to_owned())
+        .ok_or_else(|| "expected a value such as 30m, 24h, 7d, 2026-12-24 or 2026-12-24T10:00:00Z".to_owned())
 }
 
 pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
@@ -134,7 +135,7 @@ pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
             target,
         } => {
             if until.is_some_and(|until| until < since) {
-                let words = "--until is earlier than --since, so there is nothing in between";
+                let words = "--until is earlier than --since, so the time range is empty";
                 return Err(Failure::new(Exit::Usage, words));
             }
             let mut search = Search {
@@ -156,7 +157,7 @@ pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
                 }
             }
             output.hint(
-                "no record fits. Names are compared with their capitals, and only a * at their end stands for anything",
+                "no matching records. Filters are case-sensitive, and * is a wildcard only at the end",
                 "minikv audit search --since 90d",
             );
             Ok(())
@@ -172,7 +173,7 @@ pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
                 ..which.search()
             };
             let mut shown = HashSet::new();
-            // By the server's clock, as far as that is known: this one may be ahead.
+            // Follows the server's clock once it is known, because the local clock may be ahead.
             let mut seen_until = now_ms().saturating_sub(MAX_SKEW_MS);
             loop {
                 let found = find(&target, &search).await?;
@@ -213,7 +214,7 @@ pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
                 true => Ok(()),
                 false => Err(Failure::new(
                     Exit::Failure,
-                    "records of the audit trail are missing, or were changed",
+                    "audit records are missing or have been modified",
                 )),
             }
         }
@@ -237,21 +238,21 @@ fn print(record: &Value, output: Output) -> Result<(), Failure> {
     output.answer(|| line(record), || record.clone())
 }
 
-/// Who a record is about.
+/// The caller in a record.
 pub(super) fn who(record: &Value) -> String {
     let at = |path: &str| record.pointer(path).and_then(Value::as_str);
     let names = ["userName", "accessKeyId", "type"];
     let who = names
         .iter()
         .find_map(|name| at(&format!("/userIdentity/{name}")));
-    // Of another tenant.
+    // A caller from another tenant.
     match (who, at("/userIdentity/accountId")) {
         (Some("AWSAccount"), Some(account)) => format!("account {account}"),
-        (who, _) => who.unwrap_or("nobody").to_owned(),
+        (who, _) => who.unwrap_or("anonymous").to_owned(),
     }
 }
 
-/// Time, who, what, where, how it ended.
+/// Formats a record: time, caller, action, resource, outcome.
 pub(super) fn line(record: &Value) -> String {
     let at = |path: &str| record.pointer(path).and_then(Value::as_str);
     let time = at("/eventTime").unwrap_or_default();
@@ -279,7 +280,7 @@ pub(super) fn line(record: &Value) -> String {
     visible(line.trim_end())
 }
 
-/// What an admin call affected, such as `user=alice policy=readonly tenant=acme`.
+/// The entities that an admin call affected, such as `user=alice policy=readonly tenant=acme`.
 fn affected(record: &Value) -> Option<String> {
     let labelled = Affected::FIELDS.iter().filter_map(|(field, label)| {
         let names: Vec<&str> = Affected::names(record, field).collect();
@@ -314,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_one_line_whatever_the_key_says() {
+    fn record_is_one_line_whatever_the_key_contains() {
         let record = json!({
             "eventTime": "2026-12-24T10:00:00.500Z", "eventName": "DeleteObject",
             "userIdentity": { "userName": "alice", "accessKeyId": "AK" },
@@ -328,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_given_as_people_write_them() {
+    fn times_are_accepted_as_durations_dates_and_timestamps() {
         let before = time("2h").unwrap();
         assert!(now_ms() - before - 7_200_000 < 10_000);
         assert_eq!(time("2026-12-24T00:00:00Z"), time("2026-12-24"));

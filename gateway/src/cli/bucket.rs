@@ -96,7 +96,7 @@ async fn list(target: &TargetArgs, output: Output) -> Result<(), Failure> {
             Ok(all) => return print_with_owners(&all, output),
             Err(failure) => output.hint(
                 &format!("only root's own buckets are listed: {}", failure.what),
-                "name the server's HTTP port, too: minikv bucket ls --http-endpoint URL",
+                "also specify the server's HTTP port: minikv bucket ls --http-endpoint URL",
             ),
         }
     }
@@ -109,14 +109,14 @@ async fn list(target: &TargetArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Only the HTTP port knows them.
+/// Only the HTTP port can list the buckets of all owners.
 async fn of_all_owners(target: Target, own: &[(&str, &str)]) -> Result<Vec<Listed>, Failure> {
     let http = target.http.clone();
     let call = Call::new(Method::GET).path("/admin/v1/buckets");
     let client = Client::admin(target)?;
     let call = call.service("minikv").once();
     let AllBuckets { buckets } = client.send_json(call).await?;
-    // The two addresses may come from different places.
+    // The two endpoints may come from different sources, so check that they are the same server.
     let all: HashSet<(&str, &str)> = buckets
         .iter()
         .map(|bucket| (&*bucket.name, &*bucket.created))

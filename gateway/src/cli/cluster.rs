@@ -87,10 +87,10 @@ struct NodeArgs {
     target: TargetArgs,
 }
 
-/// Path below `/admin/v1`, of a node of the cluster.
+/// The base path of the cluster admin API.
 pub(super) const PATH: &str = "/admin/v1/cluster";
 
-/// Requests the status, also from a cluster without a quorum.
+/// A status request that also works on a cluster without a quorum.
 pub(super) fn status_call() -> Call {
     Call::new(Method::GET).path(PATH).query("partial", "true")
 }
@@ -136,7 +136,7 @@ pub async fn run(args: ClusterArgs, output: Output) -> Result<(), Failure> {
             let call = Call::new(Method::POST).path(&format!("{PATH}/replicas/{copies}"));
             let done = ask::<serde_json::Value>(&target, call).await?;
             let text = format!(
-                "the cluster keeps {copies} copies of everything, once it has as many nodes"
+                "the cluster will keep {copies} copies of all data once it has that many nodes"
             );
             output.answer(|| text, || done)
         }

@@ -7,7 +7,7 @@ use super::output::visible;
 use super::status::size;
 use crate::http::cluster::{ClusterStatus, GroupLine, NodeLine, clock_error};
 
-/// In a cell whose value is unknown.
+/// Shown in a cell whose value is unknown.
 const UNKNOWN: &str = "-";
 
 pub(super) fn no_quorum() -> Failure {
@@ -85,7 +85,7 @@ fn node_notes(node: &NodeLine, status: &ClusterStatus) -> Vec<String> {
     );
     note(node.disk_full, "disk full");
     note(node.disk_stalled, "disk stalled");
-    // An older server reports only the plan, from which nothing below can be concluded.
+    // An older server reports only the planned placement, which is not enough for the notes below.
     if node.up.is_some() {
         let has_report = node.supported_version.is_some();
         note(
@@ -113,7 +113,7 @@ fn node_notes(node: &NodeLine, status: &ClusterStatus) -> Vec<String> {
     if let Some(error) = node.clock_error_ms {
         note(
             true,
-            &format!("its CLOCK is {}: let NTP set it", clock_error(error)),
+            &format!("its CLOCK is {}: synchronize it with NTP", clock_error(error)),
         );
     }
     notes
@@ -177,14 +177,14 @@ fn list<'a>(nodes: impl IntoIterator<Item = &'a u64>) -> String {
     nodes.join(" ")
 }
 
-/// What more nodes would bring.
+/// Describes the fault tolerance that more nodes would add.
 fn copies(status: &ClusterStatus) -> &'static str {
     match (status.copies, status.replicas) {
         (1, _) => {
-            "Every object has one copy. With three nodes, each has three and any node may fail.\n"
+            "Every object has one copy. With three nodes, each has three copies and the cluster tolerates the loss of any one node.\n"
         }
         (3, 5) => {
-            "Every object has three copies, and any node may fail. With five nodes, each has five and any two may fail.\n"
+            "Every object has three copies, and the cluster tolerates the loss of any one node. With five nodes, each has five copies and it tolerates the loss of any two.\n"
         }
         _ => "",
     }

@@ -1,4 +1,4 @@
-//! `minikv completion`: the names of commands and flags, for a shell's Tab key.
+//! `minikv completion`: shell completion scripts.
 
 use clap::Args;
 use clap_complete::Shell;

@@ -35,8 +35,8 @@ pub fn run(args: &CredentialsArgs, output: Output) -> Result<(), Failure> {
     let file = credentials::read(&data_dir)
         .map_err(|cause| Failure::io(format!("cannot read {}", path.display()), &cause))?
         .ok_or_else(|| {
-            Failure::new(Exit::NotFound, format!("no {}", path.display()))
-                .fix("start a server there first, or name another directory: --data-dir DIR")
+            Failure::new(Exit::NotFound, format!("{} does not exist", path.display()))
+                .fix("start a server there first, or specify another directory: --data-dir DIR")
         })?;
     output.answer(
         || format!("access key  {}\nsecret key  {}\n", file.access_key, file.secret_key.expose()),

@@ -41,7 +41,7 @@ fn call(method: Method) -> Call {
     Call::new(method).service("minikv").path(PATH)
 }
 
-/// `None`: the server is of a version that has only `kv`.
+/// `None` for an older server that has only the `kv` bucket.
 async fn find(client: &Client) -> Result<Option<DefaultBucket>, Failure> {
     match client.send_json(call(Method::GET)).await {
         Err(failure) if failure.exit == Exit::NotFound => Ok(None),

@@ -1,4 +1,4 @@
-//! `minikv dev-cluster`: a whole cluster on this machine, each node a process of its own.
+//! `minikv dev-cluster`: a whole cluster on this machine, with one process per node.
 //!
 //! ```text
 //!   node i   S3 on base + 10 i, HTTP on the next port, other nodes on the one after; data and `pid` in DIR/node-i, log in DIR/node-i.log
@@ -65,13 +65,13 @@ impl DevNode {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.port + offset)).to_string()
     }
 
-    /// Otherwise it must join, again if it was stopped while it did so.
+    /// If not, it must join, even if it was stopped partway through an earlier join.
     fn is_member(&self) -> bool {
         let is_admitted = matches!(MemberFile::read(&self.dir), Ok(Some(file)) if file.is_member());
         is_admitted && self.dir.join("identity").exists()
     }
 
-    /// This node as `--peers` names it. `None`: it is not a member yet.
+    /// This node in `--peers` syntax. `None` if it is not a member yet.
     fn as_peer(&self) -> Option<String> {
         // A node whose identity is unreadable reports that itself when it starts.
         let stored = stored_node(&RealDisk, &self.dir).ok()??;
@@ -89,11 +89,11 @@ impl DevNode {
         self.dir.with_extension("log")
     }
 
-    /// `join`: token and address, for a node that is in no cluster yet.
+    /// `join` is the token and address, for a node that is not in a cluster yet.
     fn start(&mut self, join: Option<&str>) -> Result<(), Failure> {
         let io = |what: String| move |cause: std::io::Error| Failure::io(what, &cause);
         std::fs::create_dir_all(&self.dir)
-            .map_err(io(format!("cannot make {}", self.dir.display())))?;
+            .map_err(io(format!("cannot create {}", self.dir.display())))?;
         let path = self.log();
         let log = std::fs::File::options()
             .create(true)
@@ -131,15 +131,15 @@ impl DevNode {
         Ok(())
     }
 
-    /// Waits until the node serves.
+    /// Waits until the node is serving requests.
     async fn ready(&mut self) -> Result<(), Failure> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
             let ended = self.process.as_mut().map(Child::try_wait);
             let why = match ended {
-                Some(Ok(Some(status))) => format!("node {} ended ({status})", self.number),
+                Some(Ok(Some(status))) => format!("node {} exited ({status})", self.number),
                 _ if Instant::now() > deadline => {
-                    format!("node {} does not serve yet", self.number)
+                    format!("node {} did not become ready in time", self.number)
                 }
                 _ if self.serves().await => return Ok(()),
                 _ => {
@@ -148,7 +148,7 @@ impl DevNode {
                 }
             };
             return Err(Failure::new(Exit::Failure, why)
-                .fix(format!("its log says why: tail {}", self.log().display())));
+                .fix(format!("see its log for the cause: tail {}", self.log().display())));
         }
     }
 
@@ -161,12 +161,12 @@ impl DevNode {
     }
 
     fn stop(&mut self) {
-        // Another process may have the number of one that has ended.
+        // The PID of a process that has exited may have been reused.
         if let Some(process) = &mut self.process
             && let Ok(None) = process.try_wait()
             && let Some(pid) = Pid::from_raw(process.id().cast_signed())
         {
-            // It ends with its other work done.
+            // SIGTERM lets it shut down cleanly.
             let _ = kill_process(pid, Signal::TERM);
         }
     }
@@ -215,7 +215,7 @@ async fn start_all(nodes: &mut [DevNode]) -> Result<(), Failure> {
         return Ok(());
     };
     first.start(None)?;
-    // A majority may need them.
+    // Start existing members now, because the quorum may need them.
     for node in others.iter_mut().filter(|node| node.is_member()) {
         node.start(None)?;
     }
@@ -223,7 +223,7 @@ async fn start_all(nodes: &mut [DevNode]) -> Result<(), Failure> {
     for node in others.iter_mut().filter(|node| node.process.is_none()) {
         let made = cluster::invite(&first.target()).await?;
         node.start(Some(&format!("{}@{}", made.token, made.address)))?;
-        // One after the other, so that the nodes get their ids in order.
+        // Join one at a time, so that the nodes get sequential IDs.
         node.ready().await?;
     }
     for node in others.iter_mut() {
@@ -235,7 +235,8 @@ async fn start_all(nodes: &mut [DevNode]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits until every group lies where it is to lie, so that any node may die from now on.
+/// Waits until every group has reached its planned placement, so that the cluster tolerates the
+/// loss of any one node.
 async fn spread(first: &DevNode) -> Result<(), Failure> {
     let deadline = Instant::now() + START_TIMEOUT;
     while Instant::now() < deadline {
@@ -248,7 +249,7 @@ async fn spread(first: &DevNode) -> Result<(), Failure> {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(
-        Failure::new(Exit::Failure, "the data does not lie on three nodes yet")
+        Failure::new(Exit::Failure, "the data is not replicated to three nodes yet")
             .fix("minikv cluster status --data-dir DIR/node-0 shows what is missing"),
     )
 }
@@ -262,7 +263,7 @@ fn announce(args: &DevClusterArgs, nodes: &[DevNode], output: Output) -> Result<
     output.answer(
         || {
             format!(
-                "{} nodes serve: {}\n\neval \"$(minikv env --data-dir {dir})\"\n",
+                "{} nodes are serving: {}\n\neval \"$(minikv env --data-dir {dir})\"\n",
                 nodes.len(),
                 endpoints.join(" ")
             )
@@ -271,7 +272,7 @@ fn announce(args: &DevClusterArgs, nodes: &[DevNode], output: Output) -> Result<
     )
 }
 
-/// For a shell.
+/// Quotes a path for a shell.
 fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+".contains(c);
@@ -281,7 +282,7 @@ fn quoted(path: &Path) -> String {
     }
 }
 
-/// Tells when a node ends, and starts it again if that was asked for. Returns when none is left.
+/// Reports when a node exits, and restarts it if requested. Returns when no node is left.
 async fn watch(nodes: &mut [DevNode], restart: bool) -> Result<(), Failure> {
     loop {
         for node in nodes.iter_mut() {
@@ -290,14 +291,14 @@ async fn watch(nodes: &mut [DevNode], restart: bool) -> Result<(), Failure> {
                 continue;
             };
             node.process = None;
-            // Whoever started it may read this.
-            let _ = writeln!(std::io::stderr(), "node {} ended ({status})", node.number);
+            // Best effort: stderr may not have a reader.
+            let _ = writeln!(std::io::stderr(), "node {} exited ({status})", node.number);
             if restart {
                 node.start(None)?;
             }
         }
         if nodes.iter().all(|node| node.process.is_none()) {
-            return Err(Failure::new(Exit::Failure, "all nodes have ended"));
+            return Err(Failure::new(Exit::Failure, "all nodes have exited"));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -308,9 +309,10 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// Ctrl-C may come while a node joins. Started without a token after that, it would have to found a cluster of its own.
+    /// Ctrl-C may arrive while a node is joining. If it were then started without a token, it would
+    /// found its own cluster.
     #[test]
-    fn a_node_that_was_stopped_while_it_joined_joins_again() {
+    fn node_stopped_while_joining_joins_again() {
         let dir = tempfile::tempdir().unwrap();
         let node = DevNode {
             number: 1,

@@ -85,9 +85,9 @@ impl Shell {
 mod tests {
     use super::*;
 
-    /// A secret with signs the shell knows comes out as it went in.
+    /// A secret that contains shell metacharacters is preserved exactly.
     #[test]
-    fn values_survive_their_shell() {
+    fn values_are_quoted_for_each_shell() {
         assert_eq!(Shell::Bash.line("A", "plain-1"), "export A=plain-1\n");
         assert_eq!(
             Shell::Bash.line("A", "it's $HOME"),

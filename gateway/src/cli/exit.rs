@@ -19,7 +19,7 @@ pub enum Exit {
     Denied = 4,
     Precondition = 5,
     Unavailable = 6,
-    /// The configuration is refused (EX_CONFIG of sysexits).
+    /// The configuration is invalid (EX_CONFIG in sysexits).
     Config = 78,
 }
 

@@ -1,6 +1,7 @@
-//! `minikv explain`: what became of one request.
+//! `minikv explain`: what happened to one request.
 //!
-//! The server that answered it knows the most, for a while. After that the audit trail knows changes and refusals, without their times.
+//! The server that handled it keeps the most detail, but only for a while. After that, the audit
+//! trail has changes and denied requests, without timings.
 
 use clap::Args;
 use http::Method;
@@ -41,7 +42,7 @@ pub async fn run(args: ExplainArgs, output: Output) -> Result<(), Failure> {
     let is_id = request.len() == 16 && request.bytes().all(|byte| byte.is_ascii_hexdigit());
     if !is_id {
         let words =
-            "an id of a request has 16 digits and letters from A to F, such as 6C1F0D9E3B7A4825";
+            "a request ID has 16 hexadecimal digits, such as 6C1F0D9E3B7A4825";
         return Err(Failure::new(Exit::Usage, words));
     }
     let call = Call::new(Method::GET).path(&format!("/admin/v1/requests/{request}"));
@@ -57,33 +58,34 @@ pub async fn run(args: ExplainArgs, output: Output) -> Result<(), Failure> {
     };
     let mut records = Vec::new();
     loop {
-        // Without a trail there is nothing more to say than that the server has forgotten it.
+        // Without an audit trail, all there is to report is that the server no longer has the
+        // request.
         let found = match find(&args.target, &search).await {
             Err(failure) if failure.code.as_deref() == Some("NoAudit") => return Err(forgotten),
             found => found?,
         };
         records.extend(found.records);
         match found.next {
-            // A request has its records together.
+            // The records of one request are stored together.
             Some(next) if records.is_empty() => search.after = Some(next),
             _ => break,
         }
     }
     if records.is_empty() {
         let words = format!(
-            "{}. The audit trail has no record of it either: it has changes and refusals only",
+            "{}. The audit trail has no record of it either: it records only changes and denied requests",
             forgotten.what.trim_end_matches(" (NoSuchRequest)")
         );
         let failure = Failure {
             what: words,
             ..forgotten
         };
-        return Err(failure.fix("look further back, with --since 7d"));
+        return Err(failure.fix("search further back with --since 7d"));
     }
     let from_trail = || {
         let lines: Vec<String> = records.iter().map(line).collect();
         format!(
-            "{}\nfrom the audit trail; how long its steps took is not known any more\n",
+            "{}\nfrom the audit trail; step timings are no longer available\n",
             lines.join("\n")
         )
     };
@@ -99,7 +101,7 @@ fn text(explained: &RequestExplained) -> String {
         None => bucket.to_owned(),
     };
     let ended = match (explained.status, at("/errorCode")) {
-        (0, _) => "its client left before there was an answer".to_owned(),
+        (0, _) => "the client disconnected before the response".to_owned(),
         (status, Some(code)) => format!("{status} {code}"),
         (status, None) => status.to_string(),
     };
@@ -115,7 +117,7 @@ fn text(explained: &RequestExplained) -> String {
         _ => String::new(),
     };
     let asked = match at("/userIdentity/type") {
-        Some("Unknown") => "somebody who has not proven to have a key".to_owned(),
+        Some("Unknown") => "an unauthenticated caller".to_owned(),
         _ => who(record),
     };
     add(
@@ -123,10 +125,10 @@ fn text(explained: &RequestExplained) -> String {
         format!("{asked}{signed}{}", from.unwrap_or_default()),
     );
     if let Some(message) = &explained.message {
-        add("answer", message.clone());
+        add("message", message.clone());
     }
     if let (Some(action), Some(because)) = (&explained.action, &explained.because) {
-        add("why", format!("{action} was refused: {because}"));
+        add("why", format!("{action} was denied: {because}"));
         if let Some(key) = key {
             let resource = match resource.is_empty() {
                 true => String::new(),
@@ -142,7 +144,7 @@ fn text(explained: &RequestExplained) -> String {
     add(
         "took",
         format!(
-            "{} ms until the answer began, {} ms in all; {} bytes received, {} sent",
+            "{} ms until the response began, {} ms in total; {} bytes received, {} sent",
             explained.answered_ms,
             explained.took_ms,
             bytes("bytesTransferredIn"),
@@ -172,7 +174,7 @@ mod tests {
     use crate::http::requests::RequestStep;
 
     #[test]
-    fn a_request_is_explained_in_a_few_lines() {
+    fn request_is_explained_in_a_few_lines() {
         let explained = RequestExplained {
             record: json!({
                 "eventTime": "2026-12-24T10:00:00.500Z", "eventName": "PutObject", "errorCode": "AccessDenied",
@@ -199,10 +201,10 @@ mod tests {
             r"PutObject photos/a\u{1b}[2J.jpg: 403 AccessDenied",
             "  when     2026-12-24T10:00:00.500Z",
             "  who      bob, with the access key BOBSKEY from 10.0.0.7",
-            "  answer   Access Denied",
-            "  why      s3:PutObject was refused: no policy allows it",
+            "  message  Access Denied",
+            "  why      s3:PutObject was denied: no policy allows it",
             r"  more     minikv policy explain --key BOBSKEY s3:PutObject 'photos/a\u{1b}[2J.jpg'",
-            "  took     1.25 ms until the answer began, 1.5 ms in all; 10 bytes received, 300 sent",
+            "  took     1.25 ms until the response began, 1.5 ms in total; 10 bytes received, 300 sent",
             "                 0.9 ms  read index, group 0, 2 times",
         ];
         assert_eq!(text(&explained).lines().collect::<Vec<_>>(), expected);

@@ -1,6 +1,7 @@
-//! What a statement is about: `Action` and `NotAction`.
+//! The `Action` and `NotAction` elements of a statement.
 //!
-//! Always true: an action is known, here or to AWS, or the policy is refused: a misspelt Deny would forbid nothing.
+//! Always true: a policy with an action unknown to both minikv and AWS is rejected, because a
+//! misspelled Deny would deny nothing.
 
 use std::sync::LazyLock;
 
@@ -12,13 +13,13 @@ use super::{Kind, Syntax, minio_actions};
 use crate::auth::action::{Action, Scope};
 use crate::object::nearest::nearest;
 
-/// A bit for each action, so that a statement about something else costs nothing.
+/// A bit set of actions, so that irrelevant statements are cheap to skip.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Actions(u128);
 
 const _: () = assert!(Action::ALL.len() <= 128);
 
-/// One entry of the list, and what it can be done to.
+/// One entry of the list, and the kinds of resources it applies to.
 pub(super) struct Named {
     pub at: usize,
     pub actions: Actions,
@@ -28,11 +29,11 @@ pub(super) struct Named {
 /// The value of `Action` or `NotAction`.
 pub(super) struct ActionList {
     pub actions: Actions,
-    /// What its `admin:` entries stand for.
+    /// The actions that its `admin:` entries map to.
     pub admin_actions: Actions,
     /// Its `s3:` and `minikv:` entries.
     pub named: Vec<Named>,
-    /// An entry matches nothing but `SINCE_VERSION_7`.
+    /// Some entry matches only actions in `SINCE_VERSION_7`.
     pub has_minio_action: bool,
 }
 
@@ -58,7 +59,7 @@ impl Actions {
         self.0 & (1 << action as u32) != 0
     }
 
-    /// `NotAction`. A bucket's policy never speaks of the admin port.
+    /// The complement, for `NotAction`. A bucket policy never covers admin port actions.
     pub fn all_but(self, kind: Kind<'_>) -> Actions {
         let is_of_kind = |action: &&Action| kind == Kind::User || action.name().starts_with("s3:");
         let all = Action::ALL.iter().filter(is_of_kind);
@@ -99,7 +100,7 @@ impl ActionList {
                 }
                 list.has_minio_action = true;
                 scopes.push(Bucket);
-                // Deleting CORS rules needs the action for putting them.
+                // Deleting CORS rules is authorized by the action that puts them.
                 if effect == Effect::Deny && pattern.matches_text(DELETE_CORS) {
                     actions = actions.with(Action::PutBucketCors);
                 }
@@ -118,7 +119,7 @@ impl ActionList {
     }
 }
 
-/// Every known name in small letters.
+/// Every known action name, in lowercase.
 static NAMES: LazyLock<Vec<(String, Option<Action>, Scope)>> = LazyLock::new(|| {
     let ours = Action::ALL.iter();
     let ours = ours.map(|action| (action.name(), Some(*action), action.scope()));
@@ -149,7 +150,7 @@ fn unknown(text: &str, kind: Kind<'_>) -> String {
     match service.to_ascii_lowercase().as_str() {
         "minikv" if is_bucket => {
             return format!(
-                "{text_shown} is not done to buckets; put it into the policy of a user"
+                "{text_shown} does not apply to buckets; put it in a user policy"
             );
         }
         _ if minio_actions::is_of_minio(text) && !is_bucket => {
@@ -161,7 +162,7 @@ fn unknown(text: &str, kind: Kind<'_>) -> String {
         "s3" | "minikv" => {}
         _ if text.contains(':') => {
             return format!(
-                "{text_shown} belongs to a service that minikv does not have; remove it, actions begin with s3: or minikv:"
+                "{text_shown} belongs to a service that minikv does not have; remove it, since actions must begin with s3: or minikv:"
             );
         }
         _ => {}
@@ -176,7 +177,8 @@ fn unknown(text: &str, kind: Kind<'_>) -> String {
 
 use Scope::{Bucket, Object, Service};
 
-/// Actions of AWS that no call here needs, and some of MinIO at the end. A policy may name them.
+/// AWS actions that no minikv operation uses, followed by some MinIO ones. Policies may still list
+/// them.
 pub(super) const OTHERS: &[(&str, Scope)] = &[
     ("s3:AssociateAccessGrantsIdentityCenter", Service),
     ("s3:CreateAccessGrant", Service),

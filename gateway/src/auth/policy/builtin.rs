@@ -1,6 +1,7 @@
-//! The policies that are there from the start: the roles.
+//! The built-in policies (roles).
 //!
-//! Always true: within a tenant each allows what its line below says, and nothing in other tenants (`auth::permit`).
+//! Always true: each allows what its description says within a tenant, and nothing in other tenants
+//! (`auth::permit`).
 
 use std::sync::LazyLock;
 
@@ -96,10 +97,10 @@ fn policy(actions: &[&str], resource: &str) -> Policy {
          \"Resource\": \"{resource}\"\n    }}\n  ]\n}}\n",
         actions.join(", ")
     );
-    Policy::parse(text.as_bytes(), Kind::User).expect("a test reads all of them")
+    Policy::parse(text.as_bytes(), Kind::User).expect("built-in policies are valid, as a test checks")
 }
 
-/// By its name, or by that which MinIO's users know.
+/// Finds a built-in policy by its name or its MinIO alias.
 pub fn find(name: &str) -> Option<&'static Builtin> {
     let name = if name == "consoleAdmin" {
         "admin"

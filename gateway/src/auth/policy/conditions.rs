@@ -1,14 +1,15 @@
-//! When a statement applies: `Condition`.
+//! The `Condition` element, which determines when a statement applies.
 //!
 //! ```text
 //!   "Condition": { "ForAnyValue:StringNotLikeIfExists": { "s3:prefix": ["home/", "home/${aws:username}/*"] } }
 //!                   several values  test      or none      key          one of these
 //! ```
 //! Always true:
-//! * all conditions of a statement must hold; of a condition's values one is enough, and with a `Not` none may match;
-//! * without the key, a test fails and its opposite holds, as AWS has it;
-//! * a variable without a value never helps an Allow: what it stands in matches nothing, and the opposite holds for a Deny
-//!   only.
+//! * all conditions of a statement must hold; one matching value satisfies a condition, and with
+//!   `Not` none may match;
+//! * as in AWS, a test on a missing key fails and its negation holds;
+//! * a variable without a value never helps an Allow: its pattern matches nothing, and the negation
+//!   holds only in a Deny.
 
 use std::net::IpAddr;
 
@@ -25,7 +26,7 @@ use crate::object::nearest::nearest;
 
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Condition {
-    /// In small letters.
+    /// In lowercase.
     pub key: String,
     pub operator: Operator,
     pub values: Values,
@@ -40,7 +41,7 @@ pub(super) struct Operator {
     pub if_exists: bool,
 }
 
-/// What must hold for a key with several values.
+/// The set operator for a key with multiple values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Several {
     All,
@@ -61,7 +62,7 @@ enum Test {
     Null,
 }
 
-/// The values of the policy.
+/// The values listed in the policy.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Values {
     Texts(Vec<Pattern>),
@@ -187,7 +188,7 @@ impl Operator {
             });
         };
         if *test == Test::Null && (several.is_some() || if_exists) {
-            return Err("Null stands alone: write {\"Null\": {\"KEY\": \"true\"}}".to_owned());
+            return Err("Null cannot be combined with ForAllValues, ForAnyValue or IfExists; write {\"Null\": {\"KEY\": \"true\"}}".to_owned());
         }
         Ok(Operator {
             test: *test,
@@ -266,7 +267,7 @@ fn try_each<T>(
     written.iter().map(|(at, text)| read(*at, text)).collect()
 }
 
-/// One value or a list; `true` and `10` may stand without quotes.
+/// One value or a list. `true` and `10` may be unquoted.
 fn texts(value: &Value) -> Result<Vec<(usize, &str)>, Refusal> {
     fn one(value: &Value) -> Result<(usize, &str), Refusal> {
         match &value.content {
@@ -274,7 +275,7 @@ fn texts(value: &Value) -> Result<Vec<(usize, &str)>, Refusal> {
             _ => Err(refusal(
                 value.at,
                 "Invalid value in Conditions",
-                "write a text or a list of texts",
+                "write a string or a list of strings",
             )),
         }
     }
@@ -306,7 +307,7 @@ impl Condition {
         };
         let found = found.as_deref().unwrap_or_default();
         match several {
-            // Of several values, which such a condition is not made for, one that matches is enough.
+            // Without a set operator, any one of multiple values may match.
             None if found.is_empty() => is_negated || if_exists,
             None => is_fulfilled(Match::any(
                 found.iter().map(|value| self.match_one(value, request)),
@@ -334,8 +335,8 @@ impl Condition {
         self.values.match_one(&format!("/{value}"), request)
     }
 
-    /// Whether it is about listings alone. Other requests lack the key, so they would be refused, or let in, without regard to
-    /// the value.
+    /// Whether the condition applies only to listings. Other requests lack the key, so they would
+    /// be denied or allowed regardless of the value.
     pub fn is_about_listings(&self) -> bool {
         let is_tested = !self.operator.if_exists && self.operator.test != Test::Null;
         is_tested && ["s3:prefix", "s3:delimiter", "s3:max-keys"].contains(&self.key.as_str())

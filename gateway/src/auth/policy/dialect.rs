@@ -1,4 +1,4 @@
-//! The two ways to read the policy of a user: as AWS does, or as MinIO does.
+//! The two ways to interpret a user policy: as AWS does, or as MinIO does.
 //!
 //! Always true: a stored policy keeps the dialect that it was created with, so its meaning never changes.
 //!
@@ -39,9 +39,10 @@ impl fmt::Display for Dialect {
 }
 
 impl Policy {
-    /// How MinIO's reading of this text differs from AWS's. `None`: it does not, apart from what an Allow implies for versions.
+    /// Describes how MinIO's interpretation of this policy differs from AWS's. `None` if it does
+    /// not, apart from the version actions that an Allow implies.
     pub fn dialect_difference(&self) -> Option<String> {
-        // A text that only MinIO's dialect accepts has one reading.
+        // A policy that only MinIO's dialect accepts has only one interpretation.
         let as_aws = Policy::parse_user(self.text.as_bytes(), Dialect::Aws).ok()?;
         let mut statements = as_aws.statements.iter().enumerate();
         statements.find_map(|(number, statement)| {

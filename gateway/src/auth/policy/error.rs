@@ -1,18 +1,19 @@
-//! Why a policy is refused: S3's words, the place and what to do.
+//! Policy parse errors: S3's message, the position, and advice.
 
 use std::borrow::Cow;
 
 use crate::object::text::TextError;
 
-/// Displayed it reads `Policy has invalid action: line 5, column 17: "s3:GetObjekt" is unknown; did you mean s3:GetObject?`
+/// Displays as
+/// `Policy has invalid action: line 5, column 17: "s3:GetObjekt" is unknown; did you mean s3:GetObject?`
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{message}: line {line}, column {column}: {advice}")]
 pub struct PolicyError {
-    /// What S3 says.
+    /// S3's error message.
     pub message: Cow<'static, str>,
-    /// From 1.
+    /// 1-based.
     pub line: usize,
-    /// In characters, from 1.
+    /// 1-based, in characters.
     pub column: usize,
     pub advice: String,
 }
@@ -24,7 +25,7 @@ impl PolicyError {
 
 pub(super) const INVALID_JSON: &str = "This policy contains invalid Json";
 
-/// A refusal while the place is still an offset into the text.
+/// An error whose position is still a byte offset into the text.
 #[derive(Debug)]
 pub(super) struct Refusal {
     at: usize,
@@ -74,7 +75,7 @@ impl From<TextError> for PolicyError {
     }
 }
 
-/// Line and column, both from 1.
+/// The 1-based line and column of an offset.
 pub(super) fn place(text: &str, at: usize) -> (usize, usize) {
     let before = text.get(..at).unwrap_or(text);
     let line_start = before.rfind('\n').map_or(0, |end| end + 1);
@@ -82,7 +83,7 @@ pub(super) fn place(text: &str, at: usize) -> (usize, usize) {
     (line, before[line_start..].chars().count() + 1)
 }
 
-/// A part of the policy in an error: in quotes, without control characters, and short.
+/// Formats part of a policy for an error message: quoted, escaped and truncated.
 pub(super) fn quoted(text: &str) -> String {
     match text.char_indices().nth(80) {
         None => format!("{text:?}"),

@@ -15,7 +15,7 @@ use super::statement::{Effect, Statement};
 use super::{NoFacts, Policy, Question, Resource, Who};
 use crate::auth::action::{Action, Scope};
 
-/// Stands for a wildcard in example paths. Policies do not name it.
+/// Replaces wildcards in example paths. Policies do not contain it.
 const ANY: char = '\u{1}';
 
 impl Policy {

@@ -1,23 +1,25 @@
-//! How much a policy can ever say, whatever the request. Who may pass it on is decided by that (`tenancy::identity::rights`).
+//! Bounds on what a policy can allow or deny for any request. They determine who may delegate it
+//! (`tenancy::identity::rights`).
 //!
-//! Always true: `can_allow` and `can_deny` are rather true than false, `always_allows` rather false than true.
+//! Always true: when in doubt, `can_allow` and `can_deny` return true, and `always_allows` returns
+//! false.
 
 use super::Policy;
 use super::statement::{Effect, Statement};
 use crate::auth::action::Action;
 
 impl Policy {
-    /// Whether some request may be allowed this.
+    /// Whether the policy may allow this action for some request.
     pub fn can_allow(&self, action: Action) -> bool {
         self.about(action).any(|one| one.effect == Effect::Allow)
     }
 
-    /// Whether some request may be denied this.
+    /// Whether the policy may deny this action for some request.
     pub fn can_deny(&self, action: Action) -> bool {
         self.about(action).any(|one| one.effect == Effect::Deny)
     }
 
-    /// Whether every request is allowed this, unless something denies it.
+    /// Whether the policy allows this action for every request, unless a Deny applies.
     pub fn always_allows(&self, action: Action) -> bool {
         self.about(action).any(|one| {
             one.effect == Effect::Allow

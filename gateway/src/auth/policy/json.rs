@@ -1,14 +1,15 @@
-//! JSON whose values know their place, so that an error can name it.
+//! JSON values with source positions, for error messages.
 //!
-//! Always true: no object has a name twice, and nothing is nested deeper than a policy needs.
+//! Always true: no object has duplicate names, and nesting is no deeper than a policy needs.
 //!
-//! serde_json checks the syntax and decodes the texts; here is only where each value begins.
+//! serde_json checks the syntax and decodes strings. This module only tracks where each value
+//! begins.
 
 use serde::de::IgnoredAny;
 
 use super::error::{INVALID_JSON, Refusal, quoted, refusal};
 
-/// Policy, statements, statement, Condition, operator, values: six.
+/// A policy needs six levels: policy, statements, statement, Condition, operator, values.
 const DEEPEST: usize = 8;
 
 #[derive(Debug)]
@@ -36,7 +37,8 @@ pub(super) struct Member {
 }
 
 impl Value {
-    /// One text, or a list with at least one: each with its place. `message` and `advice` are for anything else.
+    /// A string or a non-empty list of strings, each with its offset. Anything else fails with
+    /// `message` and `advice`.
     pub fn texts(
         &self,
         message: &'static str,
@@ -77,7 +79,7 @@ pub(super) fn read(text: &str) -> Result<Value, Refusal> {
     Reader { text, at: 0 }.value(0)
 }
 
-/// Walks through a text whose syntax is right.
+/// Walks text that is known to be valid JSON.
 struct Reader<'a> {
     text: &'a str,
     at: usize,
@@ -118,7 +120,7 @@ impl<'a> Reader<'a> {
                     let name = self.text()?;
                     if members.iter().any(|member| member.name == name) {
                         let twice = format!(
-                            "{} stands here for the second time; write it once, with a list of values",
+                            "{} appears more than once; write it once, with a list of values",
                             quoted(&name)
                         );
                         return Err(refusal(at, INVALID_JSON, twice));
@@ -195,6 +197,6 @@ impl<'a> Reader<'a> {
     }
 
     fn broken(&self) -> Refusal {
-        refusal(self.at, INVALID_JSON, "this is no value of JSON")
+        refusal(self.at, INVALID_JSON, "this is not a valid JSON value")
     }
 }

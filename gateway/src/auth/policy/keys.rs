@@ -1,9 +1,10 @@
-//! The condition keys that a policy may name.
+//! The condition keys that a policy may use.
 //!
-//! Always true: a key is known here, or a policy with it is refused. So no condition is kept that nobody judges.
+//! Always true: a policy with an unknown key is rejected, so no condition is stored that would not
+//! be evaluated.
 //!
-//! What `Facts` must answer are the keys `FromRequest`; a condition on one that it forgets would be judged as if no request
-//! had it.
+//! `Facts` must provide every `FromRequest` key. A condition on a key that it omits would be
+//! evaluated as if no request had it.
 
 use crate::object::nearest::nearest;
 
@@ -13,18 +14,18 @@ use super::error::quoted;
 /// Where a key's value comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Source {
-    /// From `Who`: this folder knows it.
+    /// From `Who`, computed within the policy module.
     Caller,
     /// From `Facts`.
     FromRequest,
-    /// Nothing here has it: networks of AWS, organisations, access points, one-time passwords. AWS's rules for a missing key
-    /// hold, as they would there for a request from outside.
+    /// Never present in minikv: AWS networks, organizations, access points, one-time passwords.
+    /// AWS's rules for a missing key apply, as they would in AWS for an external request.
     Nobody,
 }
 
 use Source::{Caller, FromRequest, Nobody};
 
-/// Name and source. A name that ends with `/` goes on with a tag's name.
+/// Name and source. A name that ends with `/` is followed by a tag name.
 pub const KEYS: &[(&str, Source)] = &[
     ("aws:PrincipalAccount", Caller),
     ("aws:PrincipalArn", Caller),
@@ -45,13 +46,14 @@ pub const KEYS: &[(&str, Source)] = &[
     // true, false
     ("aws:SecureTransport", FromRequest),
     ("aws:SourceIp", FromRequest),
-    // Their names.
+    // The names of those tags.
     ("aws:TagKeys", FromRequest),
-    // Of temporary credentials: when they were made.
+    // When the temporary credentials were issued.
     ("aws:TokenIssueTime", FromRequest),
     ("aws:UserAgent", FromRequest),
     ("s3:ExistingObjectTag/", FromRequest),
-    // false for the start and the parts of an upload, true for what creates an object.
+    // false when creating a multipart upload or uploading a part, true for a request that creates
+    // an object.
     ("s3:ObjectCreationOperation", FromRequest),
     ("s3:RequestObjectTag/", FromRequest),
     ("s3:RequestObjectTagKeys", FromRequest),
@@ -138,11 +140,11 @@ pub const KEYS: &[(&str, Source)] = &[
 /// Prefixes of MinIO's keys for identity providers, groups and STS. No request has a value for them.
 const OF_MINIO: [&str; 5] = ["jwt:", "ldap:", "sts:", "svc:", "aws:groups"];
 
-/// In small letters, as requests are asked for it. The error says what to write.
+/// Returns the key in lowercase, the form used for lookups. The error suggests a correction.
 pub(super) fn read(written: &str, syntax: Syntax) -> Result<String, String> {
     let key = written.to_ascii_lowercase();
     if syntax == Syntax::Minio {
-        // MinIO's user id is the user's name.
+        // In MinIO, the user ID is the user name.
         if key == "aws:userid" {
             return Ok("aws:username".to_owned());
         }

@@ -1,7 +1,8 @@
 //! What action names mean in MinIO's dialect.
 //!
 //! minikv has fewer and broader administrative actions than MinIO. Always true:
-//! * an Allow grants one of ours only through a MinIO action that is about as powerful, so `admin:ListUsers` creates no users;
+//! * an Allow grants one of ours only through a MinIO action of similar power, so `admin:ListUsers`
+//!   does not allow creating users;
 //! * a Deny of any related MinIO action denies ours.
 
 use super::actions::Actions;

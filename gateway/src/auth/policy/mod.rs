@@ -1,15 +1,18 @@
-//! Policies, in AWS's JSON: what they allow and what they deny.
+//! Parses and evaluates access policies in AWS's JSON format.
 //!
 //! ```text
-//!   text -> json (values and places) -> statement {principals, actions, resources, conditions} -> Policy
+//!   text -> json (values and offsets) -> statement {principals, actions, resources, conditions} -> Policy
 //!   Question {who, action, resource, facts} -> says -> Verdict
 //! ```
 //! Always true:
-//! * a policy has no part that is not understood: such a policy is refused, with the place and what to write;
-//! * a Deny wins over every Allow, wherever it stands;
-//! * an answer takes at most the length of the policy times that of the request, whoever wrote the policy.
+//! * a policy with any part that is not understood is rejected, with the position and a suggested
+//!   fix;
+//! * a Deny overrides every Allow, regardless of order;
+//! * evaluation takes at most the length of the policy times the length of the request, for any
+//!   policy.
 //!
-//! Pure. Elsewhere: whose policies count, and what an answer means for a caller of another tenant (`auth::permit`).
+//! No I/O. Elsewhere: which policies apply, and what a verdict means for a caller from another
+//! tenant (`auth::permit`).
 
 mod actions;
 pub mod builtin;
@@ -43,30 +46,32 @@ use principals::Reach;
 use request::Request;
 use statement::{Effect, Statement, unknown_field};
 
-/// Bytes of a policy, as in S3.
+/// Maximum size of a policy in bytes, as in S3.
 pub const LONGEST: usize = 20 * 1024;
 
-/// Whose policy it is.
+/// What the policy is attached to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind<'a> {
-    /// Of the bucket with this name: its statements name principals.
+    /// The bucket with this name. Its statements specify principals.
     Bucket(&'a str),
-    /// Of a user, an access key or a session.
+    /// A user, an access key or a session.
     User,
 }
 
-/// What a policy says to a question. The number is that of the statement that decided, from 0 (`Policy::describe`).
+/// The result of evaluating a policy. The number is the 0-based index of the deciding statement
+/// (`Policy::describe`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     Allow(usize),
-    /// A bucket's policy allows it to the caller's account as a whole. As in AWS this is for the account to pass on: the
-    /// caller may if its own policies allow it, too, in the bucket's tenant as in another.
+    /// A bucket policy allows it to the caller's account as a whole. As in AWS, the account must
+    /// delegate it: the caller is allowed only if its own policies also allow it, whether or not it
+    /// is in the bucket's tenant.
     AllowAccount(usize),
     Deny(usize),
     Nothing,
 }
 
-/// Whether `${...}` means something: since version 2012-10-17.
+/// Whether `${...}` is a variable, as it is from version 2012-10-17.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Syntax {
     Plain,
@@ -85,12 +90,12 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Reads a policy in AWS's dialect, whatever editor saved it.
+    /// Parses a policy in AWS's dialect, in any of the text encodings that editors use.
     pub fn parse(bytes: &[u8], kind: Kind<'_>) -> Result<Policy, PolicyError> {
         Policy::parse_in(bytes, kind, Dialect::Aws)
     }
 
-    /// Reads the policy of a user or of an access key. Only those can have another dialect than AWS's.
+    /// Parses a user or access key policy. Only these can use a dialect other than AWS's.
     pub fn parse_user(bytes: &[u8], dialect: Dialect) -> Result<Policy, PolicyError> {
         Policy::parse_in(bytes, Kind::User, dialect)
     }
@@ -98,7 +103,7 @@ impl Policy {
     fn parse_in(bytes: &[u8], kind: Kind<'_>, dialect: Dialect) -> Result<Policy, PolicyError> {
         if bytes.len() > LONGEST {
             let advice = format!(
-                "it has {} bytes and may have {LONGEST}; use wildcards, or fewer statements",
+                "it is {} bytes long, and the limit is {LONGEST}; use wildcards or fewer statements",
                 bytes.len()
             );
             let message = "Policy exceeds the maximum allowed document size";
@@ -120,7 +125,7 @@ impl Policy {
             || statements.any(|statement| statement.has_minio_action)
     }
 
-    /// As it was put, but for a byte-order mark and line ends of Windows.
+    /// The text as submitted, except for any byte-order mark and Windows line endings.
     pub fn text(&self) -> &str {
         &self.text
     }
@@ -143,7 +148,7 @@ impl Policy {
         verdict
     }
 
-    /// A statement in words: `statement 2, "PublicRead", line 14`.
+    /// Describes a statement: `statement 2, "PublicRead", line 14`.
     pub fn describe(&self, statement: usize) -> String {
         let number = statement + 1;
         match self.statements.get(statement) {
@@ -155,18 +160,20 @@ impl Policy {
         }
     }
 
-    /// What the author calls a statement.
+    /// The statement's `Sid`, if not empty.
     pub fn sid(&self, statement: usize) -> Option<&str> {
         let sid = self.statements.get(statement)?.sid.as_deref();
         sid.filter(|sid| !sid.is_empty())
     }
 
-    /// Whether it opens a bucket to people whom it does not name, as AWS defines it.
+    /// Whether the policy is public as AWS defines it: it grants access to principals that it does
+    /// not list.
     pub fn is_public(&self) -> bool {
         self.statements.iter().any(public::is_public)
     }
 
-    /// Refuses a policy that opens a bucket to others than its own account: they could not even name it.
+    /// Rejects a policy that grants access outside the bucket's own account, since other accounts
+    /// could not address the bucket.
     pub fn stays_within(&self, account: &str) -> Result<(), PolicyError> {
         let leaves = |statement: &&Statement| {
             let principals = statement.principals.as_ref();
@@ -180,13 +187,13 @@ impl Policy {
                 line: statement.line,
                 column: 1,
                 advice: format!(
-                    "the names of this tenant's buckets are its own, so nobody else can use them; name users of account {account}"
+                    "this tenant has its own bucket namespace, so other accounts cannot access its buckets; specify users of account {account}"
                 ),
             }),
         }
     }
 
-    /// Whether an answer can depend on the tags of an object, so that they must be read first.
+    /// Whether a verdict can depend on an object's tags, so that they must be read first.
     pub fn asks_object_tags(&self) -> bool {
         self.uses_key(|key| key.starts_with("s3:existingobjecttag/"))
     }
@@ -244,7 +251,7 @@ fn read(text: &str, kind: Kind<'_>, dialect: Dialect) -> Result<Policy, Refusal>
             ("Id" | "ID", Content::Text(_)) => {}
             ("Id" | "ID", _) => {
                 let message = "Invalid policy syntax";
-                return Err(refusal(member.value.at, message, "write Id as a text"));
+                return Err(refusal(member.value.at, message, "write Id as a string"));
             }
             ("Statement", _) => statements = Some(&member.value),
             (name, _) => return Err(unknown_field(member.at, name, &ELEMENTS)),

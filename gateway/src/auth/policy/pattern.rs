@@ -1,12 +1,12 @@
-//! What a policy compares texts of a request with: wildcards and variables.
+//! Patterns with wildcards and variables, which policies match request values against.
 //!
 //! ```text
 //!   home/${aws:username}/*    ${*} ${?} ${$}: these characters    ${aws:username, 'nobody'}: with a default
 //! ```
 //! Always true:
-//! * `*` stands for any characters, `/` among them, and `?` for one;
-//! * what a variable stands for is compared as it is: a `*` in a user's name is no wildcard;
-//! * comparing takes at most the length of the pattern times the length of the text.
+//! * `*` matches any characters, including `/`, and `?` matches one;
+//! * a variable's value is matched literally, so a `*` in a user name is not a wildcard;
+//! * matching takes at most the length of the pattern times the length of the text.
 
 use std::borrow::Cow;
 
@@ -35,11 +35,11 @@ enum Part {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Pattern {
     parts: Vec<Part>,
-    /// Capitals do not count.
+    /// Matching is case-insensitive.
     ignores_case: bool,
 }
 
-/// What a pattern, or a list of values, says of a text.
+/// The result of matching a pattern, or a list of values, against a text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Match {
     Yes,
@@ -68,7 +68,8 @@ impl Match {
 }
 
 impl Pattern {
-    /// A pattern with wildcards and, if the policy's version has them, variables. `at`: its place, for errors.
+    /// Parses a pattern with wildcards and, if the policy's version supports them, variables. `at`
+    /// is its offset, for errors.
     pub fn read(text: &str, at: usize, syntax: Syntax) -> Result<Pattern, Refusal> {
         Pattern::build(text, at, syntax, true)
     }
@@ -86,7 +87,7 @@ impl Pattern {
             if syntax != Syntax::Plain && rest.starts_with("${") {
                 let Some(end) = rest.find('}') else {
                     let advice = format!(
-                        "the variable in {} has no end; write }} behind it, or ${{$}} for a dollar sign",
+                        "the variable in {} is not terminated; close it with }}, or write ${{$}} for a dollar sign",
                         quoted(text)
                     );
                     return Err(refusal(at, INVALID_VARIABLE, advice));
@@ -106,13 +107,13 @@ impl Pattern {
             match first {
                 b'*' if !wildcards => fixed.push(Token::Byte(first)),
                 b'?' if !wildcards => fixed.push(Token::Byte(first)),
-                // Two mean no more than one.
+                // `**` is equivalent to `*`.
                 b'*' if fixed.last() == Some(&Token::Many) => {}
                 b'*' => fixed.push(Token::Many),
                 b'?' => fixed.push(Token::One),
                 _ => fixed.push(Token::Byte(first)),
             }
-            // A character of several bytes is taken byte by byte, which are neither `*` nor `$`.
+            // Copy the remaining bytes of a multibyte character. None of them can be `*` or `$`.
             let length = rest.chars().next().map_or(1, char::len_utf8);
             let others = rest.bytes().take(length).skip(1);
             fixed.extend(others.map(Token::Byte));
@@ -157,10 +158,11 @@ impl Pattern {
         }
     }
 
-    /// Whether it can match a text that begins like this and goes on. Variables may have any value.
+    /// Whether it can match a text that begins with `start` and is longer. Variables may have any
+    /// value.
     pub fn can_begin(&self, start: &str) -> bool {
         let tokens = self.any_value();
-        // Where the pattern may stand after each byte of `start`.
+        // The possible positions in the pattern after each byte of `start`.
         let mut places = vec![false; tokens.len() + 1];
         places[0] = true;
         let spread = |places: &mut Vec<bool>| {
@@ -183,11 +185,12 @@ impl Pattern {
             places = next;
             spread(&mut places);
         }
-        // The end of the pattern is no place to go on from.
+        // Nothing more can match at the end of the pattern.
         places[..tokens.len()].contains(&true)
     }
 
-    /// A text that begins with `start` and has `filler` for each wildcard and variable. It matches if the pattern `can_begin` so.
+    /// A text that begins with `start` and has `filler` for each wildcard and variable. The pattern
+    /// matches it if `can_begin(start)` is true.
     pub fn example_below(&self, filler: char, start: &str) -> String {
         let tokens = self.any_value();
         // A wildcard within `start` stands for the rest of it.
@@ -290,7 +293,7 @@ impl Pattern {
 
 const INVALID_VARIABLE: &str = "Policy has an invalid variable";
 
-/// What stands between `${` and `}`.
+/// Parses the text between `${` and `}`.
 fn read_variable(text: &str, at: usize, syntax: Syntax) -> Result<Part, Refusal> {
     let (name, default) = match text.split_once(',') {
         None => (text, None),
@@ -312,7 +315,7 @@ fn read_variable(text: &str, at: usize, syntax: Syntax) -> Result<Part, Refusal>
     Ok(Part::Variable { key, default })
 }
 
-/// `tokens` with its letters small, those outside of ASCII, too.
+/// Lowercases `tokens`, including non-ASCII letters.
 fn lowered(tokens: &[Token]) -> Vec<Token> {
     let mut all = Vec::with_capacity(tokens.len());
     let byte_of = |token: &Token| match token {
@@ -335,8 +338,8 @@ fn lowered(tokens: &[Token]) -> Vec<Token> {
 /// Whether `pattern` matches all of `text`, which is UTF-8.
 fn run(pattern: &[Token], text: &[u8]) -> bool {
     let (mut in_pattern, mut in_text) = (0, 0);
-    // Behind the last `*`, and where the text that it stands for ends. An earlier `*` need not be tried again: whatever it
-    // could take, the last one can take, too.
+    // The position after the last `*`, and the end of the text that it matches. There is no need to
+    // backtrack to an earlier `*`, because the last one can match anything that it could.
     let mut last_many = None;
     loop {
         let is_match = match (pattern.get(in_pattern), text.get(in_text)) {

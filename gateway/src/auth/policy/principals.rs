@@ -1,4 +1,4 @@
-//! Whom a statement of a bucket's policy is about: `Principal` and `NotPrincipal`.
+//! The `Principal` and `NotPrincipal` elements of a bucket policy statement.
 
 use super::error::{Refusal, quoted, refusal};
 use super::json::{Content, Member, Value};
@@ -6,7 +6,7 @@ use super::request::Who;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Principal {
-    /// Requests without a signature, too.
+    /// Includes anonymous requests.
     Everybody,
     Account(String),
     User {
@@ -23,17 +23,18 @@ pub(super) enum Principals {
     AllBut(Vec<Principal>),
 }
 
-/// How a statement reaches a caller.
+/// How a statement applies to a caller.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Reach {
     No,
-    /// Through its account: an Allow leaves it to the account who of its users may.
+    /// Through the caller's account. For an Allow, the account decides which of its users have
+    /// access.
     Account,
     Yes,
 }
 
 const INVALID: &str = "Invalid principal in policy";
-const WRITE: &str = "write \"*\", or {\"AWS\": \"arn:aws:iam::ACCOUNT:user/NAME\"}, with the number of the tenant, 12 digits, as ACCOUNT";
+const WRITE: &str = "write \"*\", or {\"AWS\": \"arn:aws:iam::ACCOUNT:user/NAME\"}, where ACCOUNT is the tenant's 12-digit account number";
 
 impl Principals {
     pub fn these(value: &Value) -> Result<Principals, Refusal> {
@@ -50,7 +51,8 @@ impl Principals {
                 let all = all.iter().map(|one| one.reach(who));
                 all.max().unwrap_or(Reach::No)
             }
-            // Naming an account spares the account itself, not its users: they are named one by one.
+            // Listing an account exempts the account itself but not its users, who must be listed
+            // individually.
             Principals::AllBut(spared) => {
                 match spared.iter().any(|one| one.reach(who) == Reach::Yes) {
                     true => Reach::No,
@@ -60,7 +62,7 @@ impl Principals {
         }
     }
 
-    /// Whether it names nobody of another account. A canonical id is taken for one of this account.
+    /// Whether all principals belong to this account. A canonical ID is assumed to.
     pub fn are_within(&self, account: &str) -> bool {
         match self {
             Principals::These(all) => all.iter().all(|one| match one {
@@ -121,11 +123,11 @@ fn read(value: &Value) -> Result<Vec<Principal>, Refusal> {
             "CanonicalUser" => read_canonical_user,
             "Service" | "Federated" => {
                 let advice =
-                    format!("minikv has no principals of the kind {name}; remove it, or {WRITE}");
+                    format!("minikv does not support {name} principals; remove it, or {WRITE}");
                 return Err(refusal(*at, INVALID, advice));
             }
             _ => {
-                let advice = format!("{} is no kind of principal; {WRITE}", quoted(name));
+                let advice = format!("{} is not a principal type; {WRITE}", quoted(name));
                 return Err(refusal(*at, INVALID, advice));
             }
         };
@@ -144,7 +146,7 @@ fn read_aws(text: &str) -> Result<Principal, String> {
     if is_account(text) {
         return Ok(Principal::Account(text.to_owned()));
     }
-    let unknown = || format!("{} is none; {WRITE}", quoted(text));
+    let unknown = || format!("{} is not a valid principal; {WRITE}", quoted(text));
     let arn = text.strip_prefix("arn:aws:iam::");
     let (account, rest) = arn
         .and_then(|arn| arn.split_once(':'))
@@ -167,7 +169,7 @@ fn read_aws(text: &str) -> Result<Principal, String> {
             name: name.to_owned(),
         }),
         Some(("role" | "group" | "federated-user", _)) => {
-            Err(format!("minikv has no roles and groups; {WRITE}"))
+            Err(format!("minikv does not support roles or groups; {WRITE}"))
         }
         _ => Err(unknown()),
     }
@@ -175,7 +177,7 @@ fn read_aws(text: &str) -> Result<Principal, String> {
 
 fn read_canonical_user(text: &str) -> Result<Principal, String> {
     if text.is_empty() || text.contains(['*', '?']) {
-        return Err("write the canonical id of one user, as GetBucketAcl shows it".to_owned());
+        return Err("write the canonical ID of one user, as shown by GetBucketAcl".to_owned());
     }
     Ok(Principal::CanonicalUser(text.to_owned()))
 }

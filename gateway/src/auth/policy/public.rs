@@ -1,11 +1,13 @@
-//! AWS's meaning of "public": does a bucket's policy let in people whom it does not name?
+//! AWS's definition of "public": a bucket policy that grants access to principals that it does not
+//! list.
 //!
-//! An Allow for everybody is public, unless a condition asks for a fixed value of a key that says who or where from.
+//! An Allow for everyone is public, unless a condition requires a fixed value for a key that
+//! identifies the caller or its origin.
 
 use super::conditions::{Condition, Several, Values};
 use super::statement::{Effect, Statement};
 
-/// Keys that say who asks, or from where; in small letters.
+/// Keys that identify the caller or its origin, in lowercase.
 const TELLING: [&str; 14] = [
     "aws:principalaccount",
     "aws:principalarn",
@@ -29,10 +31,10 @@ pub(super) fn is_public(statement: &Statement) -> bool {
     statement.effect == Effect::Allow && is_for_all && !statement.conditions.iter().any(is_narrow)
 }
 
-/// Whether it lets in only those who have a fixed value.
+/// Whether the condition admits only callers with a fixed value.
 fn is_narrow(condition: &Condition) -> bool {
     let operator = condition.operator;
-    // These hold without the key, too.
+    // These operators also hold when the key is missing.
     let holds_without =
         operator.is_negated || operator.if_exists || operator.several == Some(Several::All);
     !holds_without && names_fixed_identity(condition)
@@ -50,7 +52,7 @@ fn names_fixed_identity(condition: &Condition) -> bool {
     }
     match &condition.values {
         Values::Networks(all) => !all.iter().any(|network| network.is_wide()),
-        // `anonymous` is the `aws:userid` of everybody without a key.
+        // `anonymous` is the `aws:userid` of every unsigned request.
         Values::Texts(all) => all
             .iter()
             .all(|one| one.is_fixed() && !one.matches_text("anonymous")),

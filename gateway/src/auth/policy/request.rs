@@ -1,4 +1,4 @@
-//! What a policy is asked about a request.
+//! The input to policy evaluation.
 
 use std::borrow::Cow;
 
@@ -12,7 +12,7 @@ pub struct Question<'a> {
     pub facts: &'a dyn Facts,
 }
 
-/// Who asks.
+/// The caller.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Who<'a> {
     /// No signature.
@@ -20,14 +20,14 @@ pub enum Who<'a> {
     Somebody {
         /// The number of its tenant, 12 digits.
         account: &'a str,
-        /// Its name. None: the tenant itself (`arn:aws:iam::ACCOUNT:root`).
+        /// The user name. `None` for the tenant itself (`arn:aws:iam::ACCOUNT:root`).
         user: Option<&'a str>,
-        /// No two callers of a tenant share one.
+        /// Unique among the callers of a tenant.
         canonical_id: &'a str,
     },
 }
 
-/// What an action is done to.
+/// The resource that an action applies to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Resource<'a> {
     /// No bucket: listing all of them, the admin port.
@@ -39,10 +39,10 @@ pub enum Resource<'a> {
     },
 }
 
-/// What else is known of a request.
+/// The other attributes of a request.
 pub trait Facts {
-    /// The values of a condition key (`keys::KEYS`), which comes in small letters, a tag's name included. None: the request has
-    /// none.
+    /// The values of a condition key (`keys::KEYS`), or `None` if the request has none. The key is
+    /// in lowercase, including any tag name.
     fn get(&self, key: &str) -> Option<Vec<Cow<'_, str>>>;
 
     /// Whether the key's value is no longer known. A condition on it then holds in an Allow and fails in a Deny, so this is only for
@@ -52,7 +52,7 @@ pub trait Facts {
     }
 }
 
-/// A request that has no facts.
+/// A request without attributes.
 pub struct NoFacts;
 
 impl Facts for NoFacts {
@@ -61,13 +61,13 @@ impl Facts for NoFacts {
     }
 }
 
-/// A question while a policy answers it.
+/// A request being evaluated against a policy.
 pub(super) struct Request<'a> {
     pub who: Who<'a>,
     facts: &'a dyn Facts,
-    /// What follows `arn:aws:s3:::`. None: nothing of S3's.
+    /// The part of the ARN after `arn:aws:s3:::`. `None` for a resource outside S3.
     pub path: Option<Cow<'a, str>>,
-    /// `BUCKET/`, which MinIO's dialect matches in requests that are about no object.
+    /// `BUCKET/`, which MinIO's dialect matches for requests that do not target an object.
     pub minio_path: Option<String>,
     action: Action,
 }
@@ -96,7 +96,7 @@ impl<'a> Request<'a> {
         self.facts.is_unknown(key)
     }
 
-    /// The values of a condition key. An empty list is as good as none.
+    /// The values of a condition key. An empty list counts as missing.
     pub fn values(&self, key: &str) -> Option<Vec<Cow<'_, str>>> {
         let values = match key {
             "aws:principalaccount"

@@ -1,4 +1,4 @@
-//! To what a statement applies: `Resource` and `NotResource`.
+//! The `Resource` and `NotResource` elements of a statement.
 
 use super::error::{Refusal, quoted, refusal};
 use super::json::Value;
@@ -9,9 +9,9 @@ use crate::auth::action::{Action, Scope};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Named {
-    /// `*`: also what is not S3's.
+    /// `*`, which also covers resources outside S3.
     Everything,
-    /// What follows `arn:aws:s3:::`.
+    /// The part of the ARN after `arn:aws:s3:::`.
     Path(Pattern),
 }
 
@@ -35,7 +35,7 @@ impl Resources {
                 continue;
             }
             let Some(path) = path_of(text) else {
-                let advice = format!("{} names none; {WRITE}", quoted(text));
+                let advice = format!("{} is not an S3 resource; {WRITE}", quoted(text));
                 return Err(refusal(at, INVALID, advice));
             };
             let pattern = Pattern::read(path, at, syntax)?;
@@ -95,7 +95,7 @@ impl Resources {
         })
     }
 
-    /// Whether they are everything that this action can be done to.
+    /// Whether they cover every resource that this action can apply to.
     pub fn are_all(&self, action: Action, dialect: Dialect) -> bool {
         self.0.iter().any(|named| match named {
             Named::Everything => true,

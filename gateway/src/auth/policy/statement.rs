@@ -33,10 +33,10 @@ pub(super) struct Statement {
     /// Where it begins in the policy.
     pub line: usize,
     pub effect: Effect,
-    /// None: the user that has the policy.
+    /// `None` means the user that the policy is attached to.
     pub principals: Option<Principals>,
     pub actions: Actions,
-    /// What MinIO's `admin:` actions stand for. Resources do not restrict them.
+    /// The actions that MinIO's `admin:` actions map to. Resources do not restrict them.
     pub admin_actions: Actions,
     /// It names an action that builds before cluster version 7 reject.
     pub has_minio_action: bool,
@@ -100,10 +100,10 @@ impl Statement {
             if let Some(useless) = named.iter().find(|named| is_useless(&named.scopes)) {
                 let other = match useless.scopes.contains(&Scope::Object) {
                     true => format!(
-                        "this one needs objects: add \"arn:aws:s3:::{bucket}/*\" to Resource"
+                        "this action applies to objects: add \"arn:aws:s3:::{bucket}/*\" to Resource"
                     ),
                     false => format!(
-                        "this one needs the bucket: add \"arn:aws:s3:::{bucket}\" to Resource"
+                        "this action applies to the bucket: add \"arn:aws:s3:::{bucket}\" to Resource"
                     ),
                 };
                 let message = "Action does not apply to any resource(s) in statement";
@@ -121,7 +121,7 @@ impl Statement {
             let message =
                 "Conditions do not apply to combination of actions and resources in statement";
             let advice = format!(
-                "only listings have {}; give this action a statement of its own",
+                "only listings have {}; move this action to a separate statement",
                 condition.key
             );
             return Err(refusal(other.at, message, advice));
@@ -140,7 +140,7 @@ impl Statement {
         })
     }
 
-    /// Whether it is about this request, and how it reaches the caller.
+    /// Whether the statement applies to this request, and how it applies to the caller.
     pub fn reach(&self, action: Action, request: &Request<'_>) -> Reach {
         let is_admin = self.admin_actions.has(action);
         if !is_admin && !self.actions.has(action) {
@@ -178,7 +178,7 @@ fn lists(actions: Actions) -> bool {
     listings.iter().any(|listing| actions.has(*listing))
 }
 
-/// What stands in a statement, by name.
+/// The elements of a statement, keyed by name.
 struct Elements<'a> {
     at: usize,
     members: Vec<(&'a str, &'a Value)>,
@@ -220,7 +220,7 @@ impl<'a> Elements<'a> {
         )
     }
 
-    /// The value of one of two, and whether it is the second.
+    /// The value of exactly one of two elements, and whether it is the second.
     fn either(&self, name: &str, not_name: &str) -> Result<(&'a Value, bool), Refusal> {
         match (self.get(name), self.get(not_name)) {
             (Some(value), None) => Ok((value, false)),
@@ -256,7 +256,7 @@ impl<'a> Elements<'a> {
         match self.get("Sid").map(|value| (value.at, &value.content)) {
             None => Ok(None),
             Some((_, Content::Text(text))) => Ok(Some(text.clone())),
-            Some((at, _)) => Err(refusal(at, "Invalid policy syntax", "write Sid as a text")),
+            Some((at, _)) => Err(refusal(at, "Invalid policy syntax", "write Sid as a string")),
         }
     }
 
@@ -280,7 +280,7 @@ impl<'a> Elements<'a> {
                 Some(value) => Err(refusal(
                     value.at,
                     "Policy document should not specify a principal",
-                    "remove it: the policy of a user is about the users that have it",
+                    "remove it: a user policy applies to the users it is attached to",
                 )),
             };
         }
@@ -290,7 +290,7 @@ impl<'a> Elements<'a> {
                 return Err(refusal(
                     value.at,
                     "Allow with NotPrincipal is not allowed",
-                    "it would open the bucket to all others, those without a key among them; name who may with Principal",
+                    "it would open the bucket to everyone else, including anonymous users; list the allowed users with Principal",
                 ));
             }
             (value, true) => Principals::all_but(value)?,
@@ -302,7 +302,7 @@ impl<'a> Elements<'a> {
 pub(super) fn unknown_field(at: usize, name: &str, known: &[&'static str]) -> Refusal {
     let advice = match nearest(name, known.iter().copied()) {
         Some(near) => format!("did you mean {near}?"),
-        None => format!("here may stand {}", known.join(", ")),
+        None => format!("expected one of {}", known.join(", ")),
     };
     refusal(at, format!("Unknown field {}", quoted(name)), advice)
 }

@@ -1,4 +1,4 @@
-//! The values of conditions that are no texts: numbers, times, addresses, ARNs.
+//! Non-string condition values: numbers, times, addresses and ARNs.
 
 use std::cmp::Ordering;
 use std::net::IpAddr;
@@ -32,14 +32,14 @@ impl Comparison {
 
 /// A decimal number.
 pub(super) fn read_number(text: &str) -> Option<f64> {
-    // Not all that Rust reads: `inf` and `1e3` are no numbers here.
+    // Stricter than Rust's parser: `inf` and `1e3` are not numbers here.
     let is_decimal = text
         .bytes()
         .all(|b| b.is_ascii_digit() || b"+-.".contains(&b));
     text.parse().ok().filter(|_| is_decimal)
 }
 
-/// Ms since 1970, from a date in one of the W3C's forms or from seconds.
+/// Parses a W3C date or a count of seconds into milliseconds since 1970.
 pub(super) fn read_time(text: &str) -> Option<u64> {
     let is_number = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     if is_number && text.len() != 4 {
@@ -64,7 +64,7 @@ pub(super) fn read_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// Addresses that begin with the same bits.
+/// An IP network in CIDR notation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Network {
     address: IpAddr,
@@ -94,7 +94,7 @@ impl Network {
     }
 
     pub fn contains(&self, address: IpAddr) -> bool {
-        // A client of IPv4 on a socket of IPv6 is still one of IPv4.
+        // An IPv4 client on an IPv6 socket still counts as IPv4.
         let (ours, theirs, length) = match (self.address, address.to_canonical()) {
             (IpAddr::V4(ours), IpAddr::V4(theirs)) => {
                 (ours.to_bits().into(), theirs.to_bits().into(), 32)
@@ -106,18 +106,18 @@ impl Network {
         differing.checked_shr(length - self.prefix).unwrap_or(0) == 0
     }
 
-    /// So many addresses that AWS calls a policy public which is open to them.
+    /// Whether the network is so large that AWS considers a policy open to it public.
     pub fn is_wide(&self) -> bool {
         self.prefix < if self.address.is_ipv4() { 8 } else { 32 }
     }
 }
 
-/// Six patterns between colons: no `*` reaches over one.
+/// Six colon-separated patterns. A `*` does not match across parts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Arn(Vec<Pattern>);
 
 impl Arn {
-    /// None: it is no ARN.
+    /// Returns `None` if the text is not an ARN.
     pub fn read(text: &str, at: usize, syntax: Syntax) -> Result<Option<Arn>, Refusal> {
         let mut parts = Vec::new();
         let (mut start, mut in_variable) = (0, false);
@@ -125,7 +125,7 @@ impl Arn {
             match character {
                 '{' if text[..end].ends_with('$') => in_variable = syntax != Syntax::Plain,
                 '}' => in_variable = false,
-                // What follows the fifth colon is one part, with all its colons.
+                // Everything after the fifth colon is one part, including further colons.
                 ':' if !in_variable && parts.len() < 5 => {
                     parts.push(&text[start..end]);
                     start = end + 1;

@@ -7,25 +7,25 @@ use crate::auth::claim::{ClaimError, authorization};
 use crate::auth::signature_v4::MAX_EXPIRES;
 use crate::object::dates;
 
-/// When a signature is good.
+/// When a signature is valid.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Lifetime {
-    /// Around the time at which it was signed: seconds since 1970, and as the client wrote it.
+    /// Around the time it was signed, in seconds since 1970 and as the client wrote it.
     At { seconds: u64, written: String },
-    /// In a URL: until then, in seconds since 1970.
+    /// For a URL, until this time, in seconds since 1970.
     Until(u64),
 }
 
-/// A signature and what it says of itself.
+/// A signature and its unverified claims.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Claim {
     pub access_key: String,
     /// Base64.
     pub signature: String,
     pub lifetime: Lifetime,
-    /// The line of the date, in each form in which clients sign it.
+    /// The date line, in each form that clients sign.
     pub dates: Vec<String>,
-    /// All headers that are signed, those from the query among them.
+    /// All signed headers, including those from the query.
     pub headers: HeaderMap,
 }
 
@@ -68,7 +68,7 @@ fn from_header(
     };
     let date = said("date").unwrap_or_default();
     let (written, dates) = match said("x-amz-date") {
-        // S3 leaves the line of Date empty then, boto3 does not.
+        // S3 then leaves the Date line empty, but boto3 does not.
         Some(amz) => (amz, vec![String::new(), date.to_owned()]),
         None => (date, vec![date.to_owned()]),
     };
@@ -85,7 +85,8 @@ fn from_header(
     })
 }
 
-/// A date of HTTP, the same in `UTC` (as rclone writes it) or with an offset (`+0000`), or the date of Version 4.
+/// Parses an HTTP date, also with `UTC` (as rclone writes it) or an offset (`+0000`), or a Version
+/// 4 date.
 pub(super) fn moment(text: &str) -> Option<u64> {
     if let Some(seconds) = dates::parse_amz_date(text).or_else(|| dates::parse_http_date(text)) {
         return Some(seconds);
@@ -118,7 +119,7 @@ fn from_query(
         let mut values = query.iter().filter(|(name, _)| name == wanted);
         match (values.next(), values.next()) {
             (Some((_, value)), None) if !value.is_empty() => Ok(value.as_str()),
-            (Some(_), Some(_)) => Err(error(&format!("{wanted} is there twice."))),
+            (Some(_), Some(_)) => Err(error(&format!("{wanted} appears more than once."))),
             _ => Err(ClaimError::QueryV2(
                 "Query-string authentication requires the Signature, Expires and AWSAccessKeyId parameters"
                     .to_owned(),

@@ -1,8 +1,9 @@
-//! AWS Signature Version 2: boto3 signs URLs and forms with it unless it is told otherwise, older clients every request.
+//! AWS Signature Version 2. boto3 uses it for URLs and forms by default, and older clients for
+//! every request.
 //!
 //! ```text
 //!   PUT                               method
-//!   <Content-MD5>                     an empty line if there is none
+//!   <Content-MD5>                     an empty line if absent
 //!   <Content-Type>
 //!   Sat, 19 Dec 2026 17:47:37 GMT     Date; with x-amz-date an empty line; in a URL its Expires
 //!   x-amz-meta-a:b                    every x-amz-* header, sorted
@@ -11,10 +12,11 @@
 //! In a URL, parameters named `x-amz-*`, `content-type` and `content-md5` count as headers.
 //!
 //! Always true:
-//! * no line of this text has a line end within, except the last one: with another one, a signature would fit two requests;
-//! * a `Signature` is compared in constant time, or not at all: it has no `==`.
+//! * only the last line of this text may contain a newline, since otherwise one signature could
+//!   match two requests;
+//! * a `Signature` can only be compared in constant time: it has no `==`.
 //!
-//! Elsewhere: what a request may have besides what is signed (`s3::front`).
+//! Elsewhere: which unsigned parts a request may have (`s3::front`).
 
 mod claim;
 mod verify;
@@ -31,7 +33,7 @@ pub use verify::{Target, authenticate, authenticate_form};
 
 use super::canonical::{self, BadUri};
 
-/// Query parameters that are signed, in the order of their names. The list is boto3's.
+/// The signed query parameters, sorted. This is boto3's list.
 const SUB_RESOURCES: [&str; 35] = [
     "accelerate",
     "acl",
@@ -82,7 +84,7 @@ impl Signature {
     /// Signs a text, or the base64 of a form's policy.
     pub fn of(secret: &str, text: &[u8]) -> Signature {
         #[allow(clippy::expect_used, reason = "HMAC takes keys of any length")]
-        let mut mac = Hmac::<Sha1>::new_from_slice(secret.as_bytes()).expect("any length is good");
+        let mut mac = Hmac::<Sha1>::new_from_slice(secret.as_bytes()).expect("HMAC takes keys of any length");
         mac.update(text);
         Signature(BASE64.encode(mac.finalize().into_bytes()))
     }
@@ -97,7 +99,8 @@ impl Signature {
     }
 }
 
-/// The text to sign. `headers`: those of the request and, in a URL, its parameters that count as such.
+/// The string to sign. `headers` holds the request's headers and, for a URL, the parameters that
+/// count as headers.
 pub fn text(method: &Method, headers: &HeaderMap, date: &str, resource: &str) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     let one = |name: &str| headers.get(name).map_or(b"".as_slice(), |v| v.as_bytes());
@@ -153,7 +156,7 @@ pub fn resources(path: &str, query: &str, bucket: Option<&str>) -> Result<Vec<St
             signed.push((name, value));
         }
     }
-    // By name only: boto3 leaves repeated ones in their order.
+    // Sort on the name only, because boto3 keeps repeated parameters in their original order.
     signed.sort_by(|(one, _), (other, _)| one.cmp(other));
     let write = |bare: bool| {
         let mut out = String::new();

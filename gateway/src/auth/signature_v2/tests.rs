@@ -73,13 +73,13 @@ fn put_by_boto3() -> Request {
 const URL: &str = "/b/k?response-content-disposition=attachment%3B%20filename%3D%22a%20b%26c%2Bd.txt%22&versionId=v&AWSAccessKeyId=AK&Signature=fpPoOpY1ZEHC6teFdUviBiZyITU%3D&Expires=1795003600";
 
 #[test]
-fn the_list_is_sorted() {
+fn sub_resource_list_is_sorted() {
     assert!(SUB_RESOURCES.windows(2).all(|pair| pair[0] < pair[1]));
 }
 
 /// Signed by botocore 1.45 at `NOW`.
 #[test]
-fn what_boto3_signs_is_let_in() {
+fn requests_signed_by_boto3_are_accepted() {
     let urls = [
         (
             "GET",
@@ -134,9 +134,10 @@ fn what_boto3_signs_is_let_in() {
     assert!(delete.check_at(NOW).is_ok());
 }
 
-/// boto3 signs `Date` beside `x-amz-date`. An empty session token is signed, and none.
+/// boto3 signs `Date` in addition to `x-amz-date`. An empty session token is signed, but counts as
+/// absent.
 #[test]
-fn a_date_of_its_own_and_an_empty_token_are_signed_as_sent() {
+fn amz_date_and_empty_token_are_signed_as_sent() {
     let delete = Request::new("DELETE", "/b")
         .with("x-amz-date", "Wed, 18 Nov 2026 11:06:40 +0000")
         .with("x-amz-security-token", "")
@@ -152,9 +153,9 @@ fn a_date_of_its_own_and_an_empty_token_are_signed_as_sent() {
     assert!(as_documented.check_at(NOW).is_ok());
 }
 
-/// Nobody on the way can turn an upload into a copy, lock its object or give it another type.
+/// An intermediary cannot turn an upload into a copy, lock its object or change its content type.
 #[test]
-fn any_change_after_signing_is_refused() {
+fn any_change_after_signing_is_rejected() {
     let changes: [(&str, &str); 5] = [
         ("x-amz-copy-source", "/other/secret"),
         ("x-amz-object-lock-mode", "COMPLIANCE"),
@@ -192,9 +193,9 @@ fn any_change_after_signing_is_refused() {
     assert_eq!(type_gone.refusal(), AuthError::SignatureV2);
 }
 
-/// With a line end in a value of the query, the text of one request would be that of another one, too.
+/// A newline in a query value could give two different requests the same string to sign.
 #[test]
-fn a_line_end_in_the_query_forges_nothing() {
+fn newline_in_the_query_cannot_forge_a_signature() {
     // The text of a URL whose signer let a visitor choose the file's name.
     let name = "x\n1795003600\n/b/secret";
     let text = format!("GET\n\n\n1795003600\n/b/k?response-content-disposition={name}");
@@ -219,9 +220,10 @@ fn a_line_end_in_the_query_forges_nothing() {
     }
 }
 
-/// 15 minutes either way for a request; a URL ends when it says so, and says at most a week.
+/// A request is valid for 15 minutes either way. A URL is valid until its expiry, at most a week
+/// ahead.
 #[test]
-fn signatures_end() {
+fn signatures_expire() {
     let put = put_by_boto3();
     for now in [NOW - MAX_SKEW, NOW + MAX_SKEW] {
         assert!(put.check_at(now).is_ok());
@@ -258,7 +260,7 @@ fn dates_are_read_as_older_clients_write_them() {
 }
 
 #[test]
-fn malformed_signatures_are_refused() {
+fn malformed_signatures_are_rejected() {
     for text in ["AWS", "AWS AK", "AWS :x", "AWS AK:", "AWS AK x"] {
         let mut put = put_by_boto3();
         put.headers

@@ -12,7 +12,7 @@ use crate::auth::principal::Principal;
 use crate::auth::signature_v4::UNSIGNED_PAYLOAD;
 use crate::object::etag::unhex;
 
-/// What Version 2 signs of a request's target, besides its path.
+/// The parts of a request's target that Version 2 signs, in addition to its path.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
     /// The query as it was sent.

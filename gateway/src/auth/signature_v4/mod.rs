@@ -1,12 +1,13 @@
 //! AWS Signature Version 4: keys, signatures, and the three ways of signing (header, presigned URL, chunks).
 //!
-//! The server side verifies with it (`authenticate`). What we send ourselves is signed by `aws-sigv4` (`signer`).
+//! The server uses it to verify requests (`authenticate`). Outgoing requests are signed by
+//! `aws-sigv4` (`signer`).
 //!
 //! ```text
 //!   secret --HMAC date, region, service--> SigningKey --HMAC string to sign--> Signature
 //!   seed (request's signature) -> chunk 1 -> chunk 2 -> … -> trailer: each signs the one before
 //! ```
-//! Always true: a `Signature` is compared in constant time, or not at all: it has no `==`.
+//! Always true: a `Signature` can only be compared in constant time: it has no `==`.
 
 mod signer;
 
@@ -29,7 +30,7 @@ pub const STREAMING_SIGNED_TRAILER: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-T
 pub const STREAMING_UNSIGNED_TRAILER: &str = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
 /// SHA-256 of an empty body, in hex.
 pub const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
-/// Longest life of a presigned URL in seconds: 7 days.
+/// Maximum lifetime of a presigned URL in seconds: 7 days.
 pub const MAX_EXPIRES: u64 = 7 * 24 * 3600;
 
 fn keyed(key: &[u8]) -> Hmac<Sha256> {
@@ -41,7 +42,7 @@ fn hmac(key: &[u8], data: &[u8]) -> [u8; 32] {
     keyed(key).chain_update(data).finalize().into_bytes().into()
 }
 
-/// What a signing key is valid for.
+/// The scope that a signing key is valid for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scope {
     /// `YYYYMMDD`.
@@ -53,13 +54,13 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// As credentials and strings to sign contain it.
+    /// The form used in credentials and strings to sign.
     pub fn text(&self) -> String {
         [&self.date, &self.region, &self.service, "aws4_request"].join("/")
     }
 }
 
-/// An HMAC that has taken its key: that is a third of a signature's hashing.
+/// An HMAC already initialized with its key, which saves a third of the hashing per signature.
 #[derive(Clone)]
 pub struct SigningKey(Hmac<Sha256>);
 
@@ -114,7 +115,7 @@ impl Signature {
     }
 }
 
-/// Signs, or verifies, the chunks of a body one after the other.
+/// Signs or verifies the chunks of a body in sequence.
 #[derive(Clone)]
 pub struct ChunkSigner {
     key: SigningKey,

@@ -1,4 +1,4 @@
-//! Signing as a client does, by `aws-sigv4`: a request's headers, or a URL.
+//! Client-side signing of request headers and URLs, using `aws-sigv4`.
 
 use std::time::{Duration, SystemTime};
 
@@ -28,10 +28,11 @@ pub struct Signer<'a> {
 }
 
 impl Signer<'_> {
-    /// Adds `x-amz-date`, `x-amz-content-sha256` and `authorization`. All other headers are signed, but for those that proxies
-    /// change, such as `user-agent`. `host` must be among them. `payload` is the hex SHA-256 of the body, or one of the words.
+    /// Adds `x-amz-date`, `x-amz-content-sha256` and `authorization`. All other headers are signed,
+    /// except those that proxies change, such as `user-agent`. `host` must be present. `payload` is
+    /// the hex SHA-256 of the body, or a keyword such as `UNSIGNED-PAYLOAD`.
     ///
-    /// What it returns signs the chunks of a streaming body.
+    /// The returned signer signs the chunks of a streaming body.
     pub fn sign(
         &self,
         method: &Method,
@@ -58,7 +59,8 @@ impl Signer<'_> {
         Ok(ChunkSigner::new(key, &amz_date, &scope, signature))
     }
 
-    /// Path and query of a URL that does this request for `expires` seconds. `headers` (with `host`) must be sent as they are.
+    /// Returns the path and query of a presigned URL that is valid for `expires` seconds. `headers`
+    /// (including `host`) must be sent unchanged.
     pub fn presign(
         &self,
         method: &Method,
@@ -84,7 +86,7 @@ impl Signer<'_> {
         Ok(url)
     }
 
-    /// What to add to a request: query parameters if it `expires`, otherwise headers.
+    /// The additions to a request: query parameters if `expires` is set, otherwise headers.
     fn instructions(
         &self,
         method: &Method,
@@ -97,7 +99,8 @@ impl Signer<'_> {
         if !headers.contains_key(HOST) {
             return Err(SignError::NoHost);
         }
-        // S3 signs the path as it is sent: encoded once, and with `..` and `//`, which keys may have.
+        // S3 signs the path as sent: encoded once, and keeping `..` and `//`, which keys may
+        // contain.
         let mut settings = SigningSettings::default();
         settings.percent_encoding_mode = PercentEncodingMode::Single;
         settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
@@ -130,7 +133,7 @@ impl Signer<'_> {
     }
 }
 
-/// Path and query as a signature covers them, whatever characters of them are encoded.
+/// The canonical path and query, regardless of which characters were encoded.
 fn canonical_uri(uri: &Uri) -> Result<String, BadUri> {
     let mut text = canonical::path(uri.path())?;
     if let Some(query) = uri.query() {
@@ -153,8 +156,8 @@ pub enum SignError {
     /// A value that no header can carry.
     #[error("a header value is not valid: {0}")]
     Header(#[from] http::header::InvalidHeaderValue),
-    #[error("the signer refused the request")]
+    #[error("the signer rejected the request")]
     Refused(#[from] SigningError),
-    #[error("the signer lacks a setting")]
+    #[error("the signer is missing a required setting")]
     Incomplete(#[from] BuildError),
 }

@@ -23,7 +23,7 @@ fn signature(headers: &HeaderMap) -> String {
 }
 
 #[test]
-fn a_get_is_signed_as_in_the_documentation() {
+fn get_is_signed_as_in_the_documentation() {
     let mut headers = HeaderMap::new();
     headers.insert(
         "host",
@@ -45,7 +45,7 @@ fn a_get_is_signed_as_in_the_documentation() {
 }
 
 #[test]
-fn a_put_is_signed_as_in_the_documentation() {
+fn put_is_signed_as_in_the_documentation() {
     let mut headers = HeaderMap::new();
     headers.insert(
         "host",
@@ -104,7 +104,7 @@ fn queries_are_signed_as_in_the_documentation() {
 }
 
 #[test]
-fn a_url_is_presigned_as_in_the_documentation() {
+fn url_is_presigned_as_in_the_documentation() {
     let mut headers = HeaderMap::new();
     headers.insert(
         "host",

@@ -1,6 +1,7 @@
-//! A bucket of another store as the place of backups.
+//! A bucket in another store as a backup destination.
 //!
-//! Always true: its address and keys never come from the variables of the AWS tools, which may name the store that is backed up.
+//! Always true: its address and keys never come from the AWS environment variables, which may refer
+//! to the store being backed up.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -44,7 +45,7 @@ pub struct BucketArgs {
 }
 
 impl BucketArgs {
-    /// With the region of their profile.
+    /// Also returns the profile's region.
     fn keys(&self, environment: &Environment) -> Result<(Keys, Option<String>), Failure> {
         if let Some(name) = &self.store_profile {
             let profile = Profile::read(name, environment)?;
@@ -54,9 +55,9 @@ impl BucketArgs {
         let Some(((access_key, _), (secret_key, _))) =
             access_key.zip(environment.get_or_file(SECRET_KEY)?)
         else {
-            let what = "no keys for the store that keeps the backups";
+            let what = "no credentials for the backup store";
             return Err(Failure::new(Exit::Denied, what).fix(format!(
-                "--store-profile NAME of the AWS tools, or set {ACCESS_KEY} and {SECRET_KEY}"
+                "pass an AWS profile with --store-profile NAME, or set {ACCESS_KEY} and {SECRET_KEY}"
             )));
         };
         let keys = Keys {
@@ -73,7 +74,7 @@ pub struct Bucket {
     client: Client,
     pub endpoint: Endpoint,
     pub name: String,
-    /// Empty, or it ends with a slash.
+    /// Empty, or ends with a slash.
     pub prefix: String,
 }
 
@@ -87,7 +88,7 @@ impl Bucket {
         let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
         let endpoint = args.store_endpoint.as_deref().or(environment.get(ENDPOINT));
         let Some(endpoint) = endpoint.filter(|_| !name.is_empty()) else {
-            let what = format!("s3://{path} needs a bucket and the address of its store");
+            let what = format!("s3://{path} needs a bucket name and the endpoint of its store");
             let fix = "s3://BUCKET/PREFIX --store-endpoint https://s3.eu-central-1.amazonaws.com";
             return Err(Failure::new(Exit::Usage, what).fix(fix));
         };
@@ -110,7 +111,7 @@ impl Bucket {
         Call::new(method).bucket(&self.name).key(&key)
     }
 
-    /// With Content-MD5, which every store checks.
+    /// Sends Content-MD5, which every store checks.
     pub async fn write(&self, file: &str, bytes: Bytes) -> Result<(), Failure> {
         let md5 = BASE64.encode(Md5::digest(&bytes));
         let call = self.call(Method::PUT, file).header("content-md5", md5);
@@ -148,7 +149,7 @@ impl Bucket {
                 "false" => return Ok(files),
                 "true" if !token.is_empty() => {}
                 _ => {
-                    let what = format!("{} does not list as S3 does", self.endpoint);
+                    let what = format!("{} did not return a valid S3 listing", self.endpoint);
                     return Err(Failure::new(Exit::Failure, what));
                 }
             }

@@ -1,4 +1,5 @@
-//! The file that makes a backup: the moment, and every other file that belongs to it. Also the names of all files.
+//! The manifest, which defines a backup: its point in time and all of its other files. This module
+//! also defines the file names.
 
 use std::io::{Read, Write};
 
@@ -13,7 +14,7 @@ use crate::object::dates;
 use crate::object::etag::hex;
 
 const FORMAT: u32 = 1;
-/// Folders of the place.
+/// Folders in the backup destination.
 pub const FINISHED: &str = "backups";
 pub const UNFINISHED: &str = "unfinished";
 pub const DATA: &str = "data";
@@ -24,7 +25,8 @@ pub struct Manifest {
     format: u32,
     pub name: String,
     pub time_ms: u64,
-    /// Of an unfinished one: when its command was last known to run. 0: it has ended.
+    /// For an unfinished backup, when its command was last known to be running. 0 if the command
+    /// has ended.
     pub alive_ms: u64,
     pub store: BackedUpStore,
     pub pages: Vec<PageFile>,
@@ -37,9 +39,9 @@ pub struct PageFile {
     pub file: String,
     pub len: u64,
     pub sha256: String,
-    /// Files and lengths of the packs that it names.
+    /// File names and lengths of the packs that it references.
     pub packs: Vec<(String, u64)>,
-    /// Of its items.
+    /// Total size of its items.
     pub bytes: u64,
     /// Items that no node could read.
     pub lost: u64,
@@ -68,7 +70,7 @@ impl Manifest {
         self.pages.iter().map(|page| page.lost).sum()
     }
 
-    /// With their lengths. A pack may come several times.
+    /// All files, with their lengths. A pack may appear more than once.
     pub fn files(&self) -> impl Iterator<Item = (&String, u64)> {
         self.pages.iter().flat_map(|page| {
             let packs = page.packs.iter().map(|(file, len)| (file, *len));
@@ -76,14 +78,15 @@ impl Manifest {
         })
     }
 
-    /// `sums`: of the rows of each page, with its group. Fails unless they are the rows that the groups had.
+    /// Fails unless the rows match the groups' digests. `sums` holds each page's group and row
+    /// digest.
     pub fn check_digests(&self, sums: &[(u32, u128)]) -> Result<(), Failure> {
         for at in &self.store.groups {
             let of_group = sums.iter().filter(|(group, _)| *group == at.group);
             let sum = of_group.fold(0u128, |sum, (_, more)| sum.wrapping_add(*more));
             if hex(&sum.to_le_bytes()) != at.digest {
                 let group = format!("group {}", at.group);
-                return Err(damaged(&group, "has other rows than the server had"));
+                return Err(damaged(&group, "does not match the rows on the server"));
             }
         }
         Ok(())
@@ -111,21 +114,21 @@ impl Manifest {
         }
         let file = file(folder, name);
         let json = decompress(&file, &place.read(&file, None).await?)?;
-        // The cause is left out: it may quote a key.
-        let unreadable = |_| damaged(&file, "is no manifest");
+        // The cause is omitted because it may quote a key.
+        let unreadable = |_| damaged(&file, "is not a valid manifest");
         let Head { format } = serde_json::from_slice(&json).map_err(unreadable)?;
         if format > FORMAT {
-            let what = format!("{file} has format {format}, and this version reads {FORMAT}");
+            let what = format!("{file} has format {format}, but this version supports only up to format {FORMAT}");
             return Err(Failure::new(Exit::Failure, what).fix("use a newer minikv"));
         }
         let manifest: Manifest = serde_json::from_slice(&json).map_err(unreadable)?;
         if !manifest.files().all(|(file, _)| is_data(file)) {
-            return Err(damaged(&file, "names files outside of it"));
+            return Err(damaged(&file, "references files outside the backup"));
         }
         Ok(manifest)
     }
 
-    /// The newest finished one whose name begins so.
+    /// The newest finished backup whose name has this prefix.
     pub async fn chosen(place: &Place, name: Option<&str>) -> Result<Manifest, Failure> {
         let (names, wanted) = (finished(place).await?, name.unwrap_or_default());
         let Some(name) = names.iter().rfind(|name| name.starts_with(wanted)) else {
@@ -148,18 +151,18 @@ pub async fn names(place: &Place, folder: &'static str) -> Result<Vec<String>, F
     Ok(files.filter_map(name).collect())
 }
 
-/// As `names`, and at least one.
+/// Like `names`, but fails if there is no finished backup.
 pub async fn finished(place: &Place) -> Result<Vec<String>, Failure> {
     let names = names(place, FINISHED).await?;
     if names.is_empty() {
         let what = format!("{place} has no finished backup");
-        let fix = "name the place that `minikv backup` has written to";
+        let fix = "specify the destination that `minikv backup` wrote to";
         return Err(Failure::new(Exit::NotFound, what).fix(fix));
     }
     Ok(names)
 }
 
-/// Whether a backup has written this file. Others are never read or deleted.
+/// Whether this is the name of a backup data file. Other files are never read or deleted.
 pub fn is_data(file: &str) -> bool {
     let parts: Vec<&str> = file.split(['/', '.', '-']).collect();
     let [DATA, time, random, number, "pack" | "page", ref draft @ ..] = parts[..] else {
@@ -171,7 +174,7 @@ pub fn is_data(file: &str) -> bool {
         && matches!(draft, [] | ["new"])
 }
 
-/// One frame of zstd, with its checksum.
+/// Compresses into one zstd frame with a checksum.
 pub fn compress(plain: &[u8]) -> Result<Bytes, Failure> {
     let packed = zstd::Encoder::new(Vec::new(), 1).and_then(|mut encoder| {
         encoder.include_checksum(true)?;
@@ -195,7 +198,7 @@ mod tests {
     use super::is_data;
 
     #[test]
-    fn files_of_others_are_not_taken_for_those_of_a_backup() {
+    fn foreign_files_are_not_mistaken_for_backup_files() {
         assert!(is_data("data/20261225T020000Z-123abcde/7.pack"));
         assert!(is_data("data/20261225T020000Z-123abcde/7.page.new"));
         for other in [

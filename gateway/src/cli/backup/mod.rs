@@ -5,10 +5,12 @@
 //!                                        manifest, last ───┘        └── prune
 //! ```
 //! Always true:
-//! * a backup exists once its manifest does, and everything that it names is durable before;
-//! * pages and packs never change. A later backup names those that it still needs.
+//! * a backup exists once its manifest does, and every file that the manifest references is durable
+//!   before then;
+//! * pages and packs are immutable. A later backup references those that it still needs.
 //!
-//! Elsewhere: the files (`docs/formats/backup.md`), the moment and the new data directory (`minikv_core::node::backup`).
+//! Elsewhere: the file formats (`docs/formats/backup.md`), the point-in-time state and the new data
+//! directory (`minikv_core::node::backup`).
 
 mod bucket;
 mod manifest;
@@ -79,12 +81,12 @@ pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
     }
     let target = Target::find(&args.target, &environment, Prefer::Environment)?;
     if place.is_in(&target) {
-        let what = format!("{place} lies in the store that is to be backed up");
-        return Err(Failure::new(Exit::Usage, what).fix("name another disk or another store"));
+        let what = format!("{place} is inside the store being backed up");
+        return Err(Failure::new(Exit::Usage, what).fix("choose a different disk or store"));
     }
     let taken = take::run(Client::admin(target)?, &place, args.full, output).await?;
     let backup = &taken.manifest;
-    // Older backups may have what this one lacks.
+    // Older backups may contain the data that this one is missing.
     let keep = args.keep.filter(|_| backup.lost() == 0);
     let pruned = prune::run(&place, backup, keep, output).await;
     let deleted = pruned.as_deref().unwrap_or_default();
@@ -93,7 +95,7 @@ pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
     json["paused_ms"] = taken.paused_ms.into();
     json["deleted"] = deleted.into();
     let mut text = format!(
-        "backup {} is in {place}: {} of objects, {} written now",
+        "backup {} is in {place}: {} of objects, {} newly written",
         backup.name,
         BinaryBytes(backup.bytes()),
         BinaryBytes(taken.written)
@@ -104,8 +106,8 @@ pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
     match backup.lost() {
         0 => Ok(()),
         lost => {
-            let what = format!("the backup lacks {lost} pieces of objects that no node could read");
-            Err(Failure::new(Exit::Failure, what).fix("minikv verify --deep names the objects"))
+            let what = format!("the backup is missing {lost} pieces of object data that no node could read");
+            Err(Failure::new(Exit::Failure, what).fix("minikv verify --deep lists the affected objects"))
         }
     }
 }

@@ -1,6 +1,7 @@
-//! Reads the pages of a backup, and the items that they name.
+//! Reads the pages of a backup and the items that they reference.
 //!
-//! Always true: nothing is returned that does not match its checksum. That of an item was computed by the node that read it.
+//! Always true: all returned data matches its checksum. An item's checksum was computed by the node
+//! that read it.
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
@@ -15,14 +16,14 @@ use super::place::{Place, damaged, is_damage};
 use crate::cli::exit::Failure;
 use crate::object::etag::hex;
 
-/// Files that are read side by side.
+/// Number of files read concurrently.
 const READ_AHEAD: usize = 4;
 
 pub fn sha256(bytes: &[u8]) -> String {
     hex(&Sha256::digest(bytes))
 }
 
-/// What these rows add to the digest of their group.
+/// The contribution of these rows to their group's digest.
 pub fn digest(rows: &[Row]) -> u128 {
     let hashes = rows.iter().map(|row| row_hash(&row.key, &row.row));
     hashes.fold(0, u128::wrapping_add)
@@ -40,7 +41,7 @@ pub async fn read(place: &Place, named: &PageFile) -> Result<Page, Failure> {
     };
     let page = Page::decode(decompress(file, &bytes)?).ok();
     page.filter(is_sound)
-        .ok_or_else(|| damaged(file, "is no page"))
+        .ok_or_else(|| damaged(file, "is not a valid page"))
 }
 
 pub fn read_all<'a>(
@@ -51,12 +52,12 @@ pub fn read_all<'a>(
     pages.buffered(READ_AHEAD)
 }
 
-/// What a page needs of one pack.
+/// The items that a page uses from one pack.
 #[derive(Default)]
 pub struct Unpacked {
     /// Names and bytes of the intact items.
     pub items: Vec<(Bytes, Bytes)>,
-    /// Why others are missing.
+    /// Why the other items are missing.
     pub damage: Option<Failure>,
 }
 

@@ -1,6 +1,7 @@
-//! Where backups lie: files in a directory, or objects in a bucket.
+//! A backup destination: files in a directory, or objects in a bucket.
 //!
-//! Always true: a file appears whole or not at all, and is durable when `write` returns. In a directory only its owner can read it.
+//! Always true: a file is written atomically, and is durable when `write` returns. In a directory,
+//! only its owner can read it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
@@ -18,11 +19,12 @@ use crate::cli::target::Target;
 use crate::config::Environment;
 use crate::serve::whole_file;
 
-/// No more of a file is read or unpacked. A manifest has 4 MB for each TB of objects.
+/// Maximum number of bytes read or decompressed from one file. A manifest takes 4 MB per TB of
+/// objects.
 pub const MAX_FILE_BYTES: u64 = 4 << 30;
 const DAMAGED: &str = "BackupDamaged";
 
-/// Paths within the place, and lengths.
+/// Paths within the destination, and their lengths.
 pub type Files = BTreeMap<String, u64>;
 
 pub enum Place {
@@ -45,7 +47,7 @@ pub fn damaged(file: &str, how: impl std::fmt::Display) -> Failure {
     failure
 }
 
-/// Whether a file is missing or has other bytes. Other failures may pass.
+/// Whether a file is missing or corrupt. Other failures may be transient.
 pub fn is_damage(failure: &Failure) -> bool {
     failure.code.as_deref() == Some(DAMAGED)
 }
@@ -69,7 +71,8 @@ impl Place {
         }
     }
 
-    /// Whether it would be lost together with this server, as far as names show that.
+    /// Whether the destination would be lost together with this server, judging by path or
+    /// endpoint.
     pub fn is_in(&self, server: &Target) -> bool {
         match self {
             Place::Dir(dir) => {
@@ -87,7 +90,7 @@ impl Place {
         }
     }
 
-    /// Fewer bytes than the range has if the file ends before.
+    /// Returns fewer bytes if the file ends before the range does.
     pub async fn read(&self, file: &str, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
         let read = match self {
             Place::Bucket(bucket) => bucket.read(file, range).await,
@@ -133,7 +136,7 @@ fn parent(path: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
-/// Durably, and with those above it.
+/// Durably creates the directory and its parents.
 fn make_dir(dir: &Path) -> io::Result<()> {
     if dir.try_exists()? {
         return Ok(());
@@ -158,7 +161,7 @@ fn read(path: &Path, range: Option<Range<u64>>) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// `None`: it is not there; another backup may just have renamed or deleted it.
+/// `None` if the file does not exist. Another backup may have just renamed or deleted it.
 fn if_there<T>(done: io::Result<T>) -> io::Result<Option<T>> {
     match done {
         Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(None),
@@ -170,7 +173,7 @@ fn delete(path: &Path) -> io::Result<()> {
     if_there(fs::remove_file(path))?;
     let dir = parent(path);
     if !parent(dir).ends_with(super::manifest::DATA) {
-        // A manifest must not come back after its files have gone.
+        // A manifest must not reappear after its files have been deleted.
         return File::open(dir)?.sync_all();
     }
     match if_there(fs::remove_dir(dir)) {

@@ -1,12 +1,14 @@
-//! Deletes old backups, and then the files that no backup names.
+//! Deletes old backups, and then the files that no backup references.
 //!
 //! ```text
-//!   list the files ── delete manifests ── does another backup run? then stop ── read all manifests ── delete listed files that none names
+//!   list files ── delete manifests ── stop if another backup runs ── read manifests ── delete unreferenced files
 //! ```
-//! This order needs no lock. A backup that begins after the question uses only files of manifests that are left, and its own are not on the
-//! list. One that ended before the question has its manifest.
+//! This order needs no lock. A backup that begins after the check uses only files of the remaining
+//! manifests, and its own files are not on the list. A backup that ended before the check already
+//! has its manifest.
 //!
-//! Always true: no file is deleted while a manifest cannot be read, and no backup of another store.
+//! Always true: no file is deleted while any manifest is unreadable, and backups of other stores
+//! are never deleted.
 
 use std::num::NonZeroUsize;
 
@@ -18,7 +20,7 @@ use super::place::{Place, is_damage};
 use crate::cli::exit::Failure;
 use crate::cli::output::Output;
 
-/// A backup that has not said for so long that it runs was killed.
+/// A backup without a heartbeat for this long is assumed to have been killed.
 const DEAD_AFTER_MS: u64 = 3_600_000;
 const PARALLEL: usize = 8;
 
@@ -54,8 +56,8 @@ pub async fn run(
         }
     }
     if let Some(other) = manifest::names(place, UNFINISHED).await?.pop() {
-        let what = format!("backup {other} may still run, so no room was freed");
-        output.hint(&what, "a later backup with --keep frees it");
+        let what = format!("backup {other} may still be running, so no space was freed");
+        output.hint(&what, "a later backup with --keep will free it");
         return Ok(old);
     }
     for name in manifest::names(place, FINISHED).await? {
@@ -75,7 +77,7 @@ pub async fn run(
 async fn read(place: &Place, name: &str) -> Result<Manifest, Failure> {
     let read = Manifest::read(place, FINISHED, name).await;
     read.map_err(|failure| match is_damage(&failure) {
-        true => failure.fix("delete that file; until then --keep frees no room"),
+        true => failure.fix("delete that file; until then, --keep cannot free any space"),
         false => failure,
     })
 }

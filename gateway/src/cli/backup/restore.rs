@@ -1,6 +1,7 @@
-//! `minikv restore`: makes a data directory of a backup. It needs no server.
+//! `minikv restore`: creates a data directory from a backup. It needs no server.
 //!
-//! Always true: after a failure the directory is empty again. After a crash no server starts on it, and the same command begins anew.
+//! Always true: after a failure, the directory is empty again. After a crash, no server will start
+//! on it, and rerunning the command starts over.
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -27,7 +28,7 @@ use crate::object::etag::unhex;
 use crate::serve::keyring;
 
 const OR_ACCEPT: &str =
-    "take another backup with --name NAME, or restore all other objects with --accept-loss";
+    "choose another backup with --name NAME, or restore all other objects with --accept-loss";
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -58,7 +59,7 @@ impl From<RestoreError> for Failure {
         match error {
             RestoreError::NotEmpty(_) | RestoreError::Start(StartError::InUse { .. }) => {
                 Failure::new(Exit::Precondition, chain(&error))
-                    .fix("name a new directory: --data-dir DIR")
+                    .fix("specify a new directory: --data-dir DIR")
             }
             _ => Failure::new(Exit::Failure, chain(&error)),
         }
@@ -72,7 +73,7 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
     let backup = Manifest::chosen(&place, args.name.as_deref()).await?;
     let name = &backup.name;
     if backup.lost() > 0 && !args.accept_loss {
-        let what = format!("backup {name} lacks objects that were damaged when it was taken");
+        let what = format!("backup {name} is missing objects that were damaged when it was taken");
         return Err(Failure::new(Exit::Failure, what).fix(OR_ACCEPT));
     }
     let mut restore = begin(&backup, &dir).await?;
@@ -81,7 +82,7 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
         write_keyring(&backup, &dir)?;
         fill(&mut restore, &place, &backup, args.accept_loss, output).await
     };
-    let is_whole = match until_stopped(filled, "the same command begins anew").await {
+    let is_whole = match until_stopped(filled, "run the same command again to start over").await {
         Ok(is_whole) => is_whole && backup.lost() == 0,
         Err(failure) => {
             restore.abandon().await;
@@ -90,13 +91,13 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
     };
     restore.finish().await?;
     let (size, dir) = (BinaryBytes(backup.bytes()), dir.display());
-    let mut text = format!("backup {name} is restored: {size} of objects\n");
+    let mut text = format!("restored backup {name}: {size} of objects\n");
     text.push_str(&format!("start it: minikv server --data-dir {dir}"));
     if backup.store.keyring.is_none() {
-        text.push_str(" --keyring FILE\nFILE is the key ring of the store; no backup has it");
+        text.push_str(" --keyring FILE\nFILE is the store's key ring, which is not included in backups");
     }
     if !is_whole {
-        text.push_str("\nsome objects cannot be read; `minikv verify` then names them");
+        text.push_str("\nsome objects cannot be read; run `minikv verify` after the start to list them");
     }
     let mut json = backup.json();
     json["whole"] = is_whole.into();

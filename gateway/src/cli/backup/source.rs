@@ -1,4 +1,4 @@
-//! The server's side of a backup that has begun: its rows and bytes, over the HTTP port.
+//! The server side of a running backup: reads its rows and data over the HTTP port.
 
 use bytes::Bytes;
 use http::Method;
@@ -23,14 +23,15 @@ fn call(method: Method) -> Call {
 fn changed_on_its_way() -> Failure {
     Failure::new(
         Exit::Failure,
-        "an answer of the server was damaged on its way",
+        "a response from the server was corrupted in transit",
     )
 }
 
 impl Source {
     pub async fn begin(client: Client) -> Result<Source, Failure> {
         let begun = client.send_json(call(Method::POST)).await?;
-        // Only now: each attempt to begin pauses writes, so that request is not retried for long.
+        // Switch retry policy only now: each attempt to begin pauses writes, so that request must
+        // not be retried for long.
         let client = client.for_transfers()?;
         Ok(Source { client, begun })
     }
@@ -60,7 +61,7 @@ impl Source {
         self.read(of, read).await
     }
 
-    /// The first of these items, at least one, verified.
+    /// Returns and verifies a non-empty prefix of these items.
     pub async fn items(&self, of: &BackedUpGroup, names: Vec<Bytes>) -> Result<Vec<Item>, Failure> {
         let read = Read {
             items: names.clone(),

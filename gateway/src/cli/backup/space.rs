@@ -1,8 +1,10 @@
-//! Copies one space of a group (a vshard, or the group's own rows) into pages and packs.
+//! Copies one space of a group (a shard, or the group's own rows) into pages and packs.
 //!
 //! Always true:
-//! * a pack has items of one space only. So what earlier backups have is in memory for a 256th of the store at a time;
-//! * a pack of which the last backup needed less than half is not used again. So what was deleted takes no more room than what is left.
+//! * a pack holds items of only one space, so the index of earlier backups is in memory for only
+//!   1/256 of the store at a time;
+//! * a pack is not reused if the last backup needed less than half of it, so deleted data takes no
+//!   more space than live data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -23,10 +25,10 @@ use crate::http::backups::BackedUpGroup;
 const PACK_BYTES: usize = 16 << 20;
 /// A page ends with the row that brings its items to this number.
 const PAGE_ITEMS: usize = 4096;
-/// Names in one question. The server answers as many as fill a MiB.
+/// Maximum item names per request. The server returns as many items as fill a MiB.
 const NAMES_ASKED: usize = 1024;
 
-/// Where in a pack an item lies.
+/// The position of an item in a pack.
 #[derive(Clone, Copy)]
 struct Extent {
     offset: u32,
@@ -38,13 +40,13 @@ struct Space<'a> {
     taking: &'a Taking<'a>,
     of: &'a BackedUpGroup,
     space: u16,
-    /// What the place has.
+    /// The items already in the destination.
     items: BTreeMap<Needed, (Rc<Pack>, Extent)>,
     /// Files of intact pages, by their checksum.
     pages: BTreeMap<&'a str, &'a str>,
 }
 
-/// Returns what its rows add to the digest of the group.
+/// Returns the contribution of the space's rows to the group's digest.
 pub async fn copy(
     taking: &Taking<'_>,
     earlier: &Earlier,
@@ -126,7 +128,7 @@ impl<'a> Space<'a> {
         Ok(())
     }
 
-    /// Writes those items to packs that the place does not have.
+    /// Writes the items that the destination does not have yet into packs.
     async fn fetch(&mut self, needed: &BTreeSet<Needed>) -> Result<(), Failure> {
         let new = needed.iter().filter(|one| !self.items.contains_key(one));
         let new: Vec<&Needed> = new.collect();
@@ -148,7 +150,7 @@ impl<'a> Space<'a> {
                 }
             }
             if !pieces.is_empty() {
-                // Taken, so that the pack is in memory once while it is written.
+                // Take the pieces, so that only one copy of the pack is in memory during the write.
                 let bytes = std::mem::take(&mut pieces).concat();
                 let file = self.taking.write("pack", bytes.into()).await?;
                 let len = offset.into();

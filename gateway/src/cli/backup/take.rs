@@ -1,9 +1,11 @@
-//! Takes one backup, from its moment to its manifest.
+//! Takes one backup, from fixing its point in time to writing its manifest.
 //!
 //! Always true:
-//! * its unfinished manifest is there before it looks at earlier backups, and until the finished one is. So nobody deletes a file that it
-//!   needs (`prune`), and the next backup goes on where this one was stopped;
-//! * it is finished only if its rows have the digests of the groups, and every file that it names is there.
+//! * its unfinished manifest exists from before it reads earlier backups until the finished
+//!   manifest exists. This keeps `prune` from deleting files that it needs, and lets the next
+//!   backup resume where this one stopped;
+//! * it is finished only if its rows match the groups' digests and every file that it references
+//!   exists.
 
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
@@ -26,13 +28,13 @@ use crate::cli::exit::Failure;
 use crate::cli::interrupt::until_stopped;
 use crate::cli::output::Output;
 
-/// Spaces that are copied side by side.
+/// Number of spaces copied concurrently.
 const PARALLEL: usize = 6;
-/// Server and place are told so often that the backup runs.
+/// Interval of the heartbeats to the server and the destination.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(60);
-/// Of so many unfinished backups the files are used.
+/// Maximum number of unfinished backups whose files are reused.
 const MAX_RESUMED: usize = 3;
-const GO_ON: &str = "the same command goes on with what was copied";
+const GO_ON: &str = "run the same command again to resume";
 
 pub struct Taken {
     pub manifest: Manifest,
@@ -40,7 +42,7 @@ pub struct Taken {
     pub paused_ms: u64,
 }
 
-/// What all spaces of a backup share.
+/// State shared by all spaces of a backup.
 pub struct Taking<'a> {
     pub source: Source,
     pub place: &'a Place,
@@ -51,7 +53,7 @@ pub struct Taking<'a> {
     bar: ProgressBar,
 }
 
-/// What the place had before.
+/// The existing contents of the destination.
 #[derive(Default)]
 pub struct Earlier {
     /// Oldest first.
@@ -77,7 +79,7 @@ pub async fn run(
     };
     let copied = until_stopped(taking.while_alive(full), GO_ON).await;
     taking.bar.finish_and_clear();
-    // Without an answer the server lets go by itself, five minutes later.
+    // If this fails, the server ends the backup by itself after five minutes.
     let _ = taking.source.end().await;
     let mut manifest = taking.manifest.into_inner();
     manifest.alive_ms = 0;
@@ -143,12 +145,12 @@ impl Taking<'_> {
         let manifest = self.manifest.borrow();
         let mut files = manifest.files();
         match files.find(|(file, len)| there.get(*file) != Some(len)) {
-            Some((file, _)) => Err(damaged(file, "has gone while it was made")),
+            Some((file, _)) => Err(damaged(file, "disappeared while the backup was running")),
             None => manifest.check_digests(&digests),
         }
     }
 
-    /// The newest backup, and those that were begun after it.
+    /// Loads the newest finished backup, and the unfinished ones that began after it.
     async fn earlier(&self) -> Result<Earlier, Failure> {
         let newest = manifest::names(self.place, FINISHED).await?.pop();
         let mut begun = manifest::names(self.place, UNFINISHED).await?;
@@ -179,7 +181,7 @@ impl Taking<'_> {
     }
 }
 
-/// Until it fails.
+/// Runs `work` periodically until it fails.
 async fn regularly(work: impl AsyncFn() -> Result<(), Failure>) -> Failure {
     loop {
         tokio::time::sleep(ALIVE_INTERVAL).await;

@@ -1,4 +1,5 @@
-//! `minikv backup --verify`: reads a backup as a restore would, and names every damaged file. It needs no server.
+//! `minikv backup --verify`: reads a backup as a restore would, and lists every damaged file. It
+//! needs no server.
 
 use std::pin::pin;
 
@@ -35,16 +36,16 @@ pub async fn run(place: &Place, name: Option<&str>, output: Output) -> Result<()
     let name = &backup.name;
     if !damage.is_empty() {
         damage.iter().for_each(|failure| output.warn(failure));
-        let what = format!("backup {name} is damaged, and later ones would use the same files");
+        let what = format!("backup {name} is damaged, and later backups would reuse the same files");
         let fix = format!("minikv backup {place} --full");
         return Err(Failure::new(Exit::Failure, what).fix(fix));
     }
     backup.check_digests(&digests)?;
     if backup.lost() > 0 {
-        let what = format!("backup {name} lacks objects that were damaged when it was taken");
+        let what = format!("backup {name} is missing objects that were damaged when it was taken");
         return Err(Failure::new(Exit::Failure, what));
     }
     let size = BinaryBytes(backup.bytes());
-    let text = || format!("backup {name} is whole: {size} of objects were read and checked");
+    let text = || format!("backup {name} is intact: {size} of objects were read and checked");
     output.answer(text, || backup.json())
 }

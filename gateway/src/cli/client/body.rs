@@ -1,7 +1,8 @@
-//! The body of a request: nothing, bytes, a range of a file, which is read again for every try, or another server's answer.
+//! The body of a request: empty, bytes, a range of a file that is reread for every attempt, or
+//! another server's response.
 //!
-//! Always true: when the file changes during the upload, nothing is stored. Missing bytes are noticed here, changed ones by
-//! the server, through the checksum.
+//! Always true: if the file changes during the upload, nothing is stored. Truncation is detected
+//! here, and modified bytes by the server's checksum check.
 
 use std::fs::File;
 use std::io;
@@ -21,7 +22,7 @@ use crate::outbound::stall::ResponseBody;
 /// Bytes read from a file at a time.
 const BLOCK: usize = 256 * 1024;
 
-const READ_ONCE: &str = "the body of an answer can be read only once";
+const READ_ONCE: &str = "a response body can be read only once";
 
 /// Called with the number of bytes that were sent.
 pub type Progress = Arc<dyn Fn(u64) + Send + Sync>;
@@ -36,7 +37,7 @@ pub enum Content {
         offset: u64,
         len: u64,
     },
-    /// The body of an answer. It goes through without being held in memory, so it can be sent only once.
+    /// A response body. It is streamed without buffering, so it can be sent only once.
     Answer {
         body: Arc<Mutex<Option<ResponseBody>>>,
         len: u64,

@@ -1,4 +1,4 @@
-//! Describes a request. It is signed when it is sent, and again for every further try.
+//! Describes a request. It is signed when it is sent, and again for every retry.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use sha2::{Digest, Sha256};
@@ -54,7 +54,7 @@ impl Call {
         self
     }
 
-    /// Adds a part to the path, whatever is in it.
+    /// Appends a path segment, escaping it as needed.
     pub fn part(mut self, name: &str) -> Call {
         self.path.push('/');
         self.path.push_str(&encode(name, false));
@@ -71,8 +71,8 @@ impl Call {
         self
     }
 
-    /// Adds a condition, if there is one. The request is then sent only once: the first try may have changed the answer to the
-    /// condition.
+    /// Adds a condition header, if given. The request is then sent only once, because the first
+    /// attempt may have changed the result of the condition.
     pub fn header_if(mut self, name: &'static str, value: Option<&str>) -> Call {
         if let Some(value) = value {
             self.headers.push((name, value.to_owned()));
@@ -81,13 +81,13 @@ impl Call {
         self
     }
 
-    /// Headers that are there already, such as those of another server's answer.
+    /// Adds existing headers, such as those of another server's response.
     pub fn copied(mut self, headers: HeaderMap) -> Call {
         self.copied = headers;
         self
     }
 
-    /// The request is sent only once: it would have another effect the second time.
+    /// Disables retries, for a request that is not idempotent.
     pub fn once(mut self) -> Call {
         self.repeatable = false;
         self
@@ -116,7 +116,8 @@ impl Call {
             );
         }
         headers.extend(self.copied.clone());
-        // Bodies of objects have a CRC64NVME instead of a SHA-256: it costs much less, and the server checks it as well.
+        // Object bodies use a CRC64NVME instead of a SHA-256. It is much cheaper, and the server
+        // checks it too.
         let sha256 = match &self.content {
             Content::Bytes(bytes) if self.service == "minikv" => Some(hex(&Sha256::digest(bytes))),
             _ => None,

@@ -43,18 +43,18 @@ impl FromStr for Endpoint {
 
     fn from_str(text: &str) -> Result<Self, Failure> {
         let invalid = |what: &str| {
-            Failure::new(Exit::Usage, format!("`{text}` is no endpoint: {what}"))
+            Failure::new(Exit::Usage, format!("`{text}` is not a valid endpoint: {what}"))
                 .fix("write it as http://127.0.0.1:9000")
         };
         let (https, rest) = match text.split_once("://") {
             Some(("http", rest)) => (false, rest),
             Some(("https", rest)) => (true, rest),
-            Some((other, _)) => return Err(invalid(&format!("scheme {other}"))),
+            Some((other, _)) => return Err(invalid(&format!("unsupported scheme {other}"))),
             None => (false, text),
         };
         let rest = rest.strip_suffix('/').unwrap_or(rest);
         if rest.contains(['/', '?', '#', '@']) {
-            return Err(invalid("only scheme, host and port belong there"));
+            return Err(invalid("it may contain only a scheme, host and port"));
         }
         let default = if https { 443 } else { 80 };
         let (host, port) = match rest.strip_prefix('[').and_then(|r| r.split_once(']')) {
@@ -63,10 +63,10 @@ impl FromStr for Endpoint {
                 host,
                 port.strip_prefix(':')
                     .and_then(|p| p.parse().ok())
-                    .ok_or_else(|| invalid("port"))?,
+                    .ok_or_else(|| invalid("invalid port"))?,
             ),
             None => match rest.rsplit_once(':') {
-                Some((host, port)) => (host, port.parse().map_err(|_| invalid("port"))?),
+                Some((host, port)) => (host, port.parse().map_err(|_| invalid("invalid port"))?),
                 None => (rest, default),
             },
         };
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoint_reads_what_people_write() {
+    fn endpoint_parses_common_forms() {
         let parsed = |text: &str| text.parse::<Endpoint>().unwrap();
         assert_eq!(
             parsed("http://127.0.0.1:9000/").to_string(),

@@ -1,4 +1,4 @@
-//! The S3 client of the command line: `outbound::store`, with errors that a user can act on.
+//! The CLI's S3 client: `outbound::store`, with errors that a user can act on.
 //!
 //! Always true:
 //! * a request with conditions, or with a body that can be read only once, is sent once. `Failure::retry` tells the caller whether to
@@ -115,7 +115,7 @@ impl Client {
         }
     }
 
-    /// The same client with the timeouts and retries of import and backup.
+    /// The same client with the timeouts and retries used by import and backup.
     pub fn for_transfers(mut self) -> Result<Client, Failure> {
         let policy = RetryPolicy::for_transfers(&Environment::of_process());
         self.store = self
@@ -129,12 +129,12 @@ impl Client {
         self.store.policy().backoff()
     }
 
-    /// Returns headers and body. Any other status than a success is an error.
+    /// Returns headers and body. Any status other than success is an error.
     pub async fn send(&self, call: Call) -> Result<(HeaderMap, Bytes), Failure> {
         self.ask(call.request()?).await
     }
 
-    /// As `send`, for an object of up to `limit` bytes.
+    /// Like `send`, for an object of up to `limit` bytes.
     pub async fn download(&self, call: Call, limit: usize) -> Result<Bytes, Failure> {
         Ok(self.ask(call.request()?.response_limit(limit)).await?.1)
     }
@@ -149,8 +149,8 @@ impl Client {
     pub async fn send_json<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
         let (_, bytes) = self.send(call).await?;
         serde_json::from_slice(&bytes).map_err(|cause| {
-            Failure::new(Exit::Failure, format!("the answer cannot be read: {cause}"))
-                .fix("use the minikv of the server's version")
+            Failure::new(Exit::Failure, format!("cannot parse the server's response: {cause}"))
+                .fix("use the same minikv version as the server")
         })
     }
 
@@ -163,14 +163,15 @@ impl Client {
                 Failure::new(
                     Exit::Failure,
                     format!(
-                        "{} gave an answer that is no XML; is it an S3 server?",
+                        "{} returned a response that is not XML; is it an S3 server?",
                         self.endpoint
                     ),
                 )
             })
     }
 
-    /// Returns the response after its head; the caller reads the body. Any other status than a success is an error.
+    /// Returns the response once its head has arrived; the caller reads the body. Any status other
+    /// than success is an error.
     pub async fn open(&self, call: Call) -> Result<Response<Incoming>, Failure> {
         let request = call.request()?;
         let was_retried = request.is_retried();
@@ -178,7 +179,7 @@ impl Client {
         response.map_err(|error| self.failure(&error, was_retried))
     }
 
-    /// As `open`, with a body that times out if the server stalls.
+    /// Like `open`, with a body that times out if the server stalls.
     pub async fn stream(&self, call: Call) -> Result<(HeaderMap, ResponseBody), Failure> {
         let (head, body) = self.open(call).await?.into_parts();
         Ok((
@@ -288,12 +289,12 @@ impl Client {
     fn not_trusted(&self, cause: &std::io::Error) -> Failure {
         let failure = Failure::new(
             Exit::Failure,
-            format!("no https with {}: {cause}", self.endpoint),
+            format!("TLS handshake with {} failed: {cause}", self.endpoint),
         );
         if certificate_error(cause).is_some() {
             failure.fix(self.side.unknown_certificate())
         } else {
-            failure.fix("is it an https port? For plain http write http:// in the endpoint")
+            failure.fix("check that this is an HTTPS port; for plain HTTP, use http:// in the endpoint")
         }
     }
 }

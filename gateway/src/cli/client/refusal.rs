@@ -1,7 +1,8 @@
-//! What a refusal of a server means for the user: an exit code, the server's words, and the command that fixes it.
+//! Translates a server's error response for the user: an exit code, the server's message, and a
+//! suggested fix.
 //!
-//! Always true: the flags in the advice belong to the server that refused (`--endpoint` to ours, `--from` to the source of an
-//! import).
+//! Always true: the advice uses the flags for the server that returned the error (`--endpoint` for
+//! ours, `--from` for the source of an import).
 
 use http::{HeaderMap, StatusCode};
 
@@ -12,7 +13,7 @@ use crate::outbound::xml::Element;
 /// Which server a client talks to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Side {
-    /// The one that every command is for.
+    /// The minikv server that commands operate on.
     Ours,
     /// The store that `minikv import` copies from.
     Source,
@@ -24,21 +25,21 @@ impl Side {
     pub fn unreachable(self) -> &'static str {
         match self {
             Side::Ours => {
-                "start a server with `minikv`, or name its address: --endpoint URL, for administration --http-endpoint URL"
+                "start a server with `minikv`, or specify its address: --endpoint URL, or --http-endpoint URL for admin commands"
             }
-            Side::Backups => "name the address of the store: --store-endpoint URL",
-            Side::Source => "start the source, or name its address: --from URL",
+            Side::Backups => "specify the store's address: --store-endpoint URL",
+            Side::Source => "start the source, or specify its address: --from URL",
         }
     }
 
     pub fn unknown_certificate(self) -> &'static str {
         match self {
             Side::Ours => {
-                "name the CA that signed its certificate: --ca-cert FILE (for --tls auto: DATA-DIR/tls/ca.pem)"
+                "specify the CA that signed its certificate: --ca-cert FILE (for --tls auto: DATA-DIR/tls/ca.pem)"
             }
-            Side::Backups => "name the CA that signed its certificate: --store-ca-cert FILE",
+            Side::Backups => "specify the CA that signed its certificate: --store-ca-cert FILE",
             Side::Source => {
-                "name the CA that signed its certificate, or the certificate itself: --from-ca-cert FILE (of MinIO: ~/.minio/certs/public.crt)"
+                "specify the CA that signed its certificate, or the certificate itself: --from-ca-cert FILE (for MinIO: ~/.minio/certs/public.crt)"
             }
         }
     }
@@ -46,23 +47,23 @@ impl Side {
     fn other_keys(self) -> &'static str {
         match self {
             Side::Ours => {
-                "another one can be given by --data-dir DIR or --access-key and --secret-key"
+                "to use a different key, pass --data-dir DIR or --access-key and --secret-key"
             }
-            Side::Backups => "another one can be given by --store-profile NAME",
+            Side::Backups => "to use a different key, pass --store-profile NAME",
             Side::Source => {
-                "another one can be given by --from-profile NAME or --from-access-key and --from-secret-key"
+                "to use a different key, pass --from-profile NAME or --from-access-key and --from-secret-key"
             }
         }
     }
 }
 
-/// An error answer.
+/// An error response.
 #[derive(Debug)]
 pub struct Refusal {
     status: StatusCode,
     code: String,
     message: String,
-    /// What the server says to do. Only the HTTP port says it.
+    /// The server's suggested fix. Only the HTTP port provides one.
     fix: Option<String>,
     /// The region that the server wants requests to be signed for.
     region: Option<String>,
@@ -99,7 +100,7 @@ impl Refusal {
         refusal
     }
 
-    /// `server` is the address that refused.
+    /// `server` is the address that returned the error.
     pub fn failure(&self, side: Side, server: &str, keys: Option<&Keys>) -> Failure {
         let exit = match self.status.as_u16() {
             404 => Exit::NotFound,
@@ -109,7 +110,7 @@ impl Refusal {
             _ => Exit::Failure,
         };
         let what = match (self.code.as_str(), self.message.as_str()) {
-            ("", "") => format!("{server} answered {}", self.status),
+            ("", "") => format!("{server} returned {}", self.status),
             ("", message) => message.to_owned(),
             (code, "") => format!("{code} ({})", self.status),
             (code, message) => format!("{message} ({code})"),
@@ -124,13 +125,13 @@ impl Refusal {
                 side.other_keys()
             )),
             ("RequestTimeTooSkewed", _, _) => {
-                Some("set the clock of this machine, or of the server".to_owned())
+                Some("correct the clock on this machine or on the server".to_owned())
             }
             (_, _, region)
                 if self.status.is_redirection() && self.status != StatusCode::NOT_MODIFIED =>
             {
                 Some(format!(
-                    "only redirects to another region of the same provider are followed: name the bucket's endpoint{} in place of {server}",
+                    "only redirects to another region of the same provider are followed: use the bucket's endpoint{} instead of {server}",
                     region
                         .as_ref()
                         .map(|region| format!(" in {region}"))

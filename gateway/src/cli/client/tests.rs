@@ -1,4 +1,4 @@
-//! The client against a server with prepared answers.
+//! Tests the client against a server with scripted responses.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::VecDeque;
@@ -20,7 +20,7 @@ use crate::serve::shutdown::{Stopper, stopper};
 #[derive(Clone, Default)]
 struct Scripted(Arc<Mutex<Script>>);
 
-/// Status and body of each answer to come, and how many were given.
+/// The status and body of each remaining response, and the number of responses sent.
 type Script = (VecDeque<(u16, &'static str)>, u32);
 
 impl Handler for Scripted {
@@ -137,7 +137,7 @@ async fn server_errors_become_exit_codes() {
 
 /// After 503 the request is sent again, unless it has a condition.
 #[tokio::test]
-async fn unavailable_server_is_asked_again() {
+async fn request_is_retried_when_the_server_is_unavailable() {
     let (client, script, _stopper) = server(&[(503, ""), (503, ""), (200, "")]).await;
     client
         .send(Call::new(Method::PUT).bucket("b").key("k"))
@@ -159,7 +159,7 @@ async fn unavailable_server_is_asked_again() {
 
 /// Exit code 6, and the command that starts a server.
 #[tokio::test]
-async fn unreachable_server_is_reported_with_a_way_out() {
+async fn unreachable_server_is_reported_with_a_suggested_fix() {
     let failure = client("http://127.0.0.1:1")
         .send(Call::new(Method::PUT).header_if("x-a", Some("b")))
         .await
@@ -172,7 +172,7 @@ async fn unreachable_server_is_reported_with_a_way_out() {
     );
 }
 
-/// When the server has closed a kept connection, the next request uses a new one.
+/// When the server has closed a pooled connection, the next request uses a new one.
 #[tokio::test]
 async fn closed_connection_is_replaced() {
     let (first, _, stopper) = server(&[]).await;
@@ -199,7 +199,7 @@ fn stopper_pair() -> (Stopper, crate::serve::shutdown::Stop) {
 }
 
 #[test]
-fn any_key_becomes_a_uri() {
+fn any_key_can_be_encoded_in_a_uri() {
     let call = Call::new(Method::GET)
         .bucket("b")
         .key("a b/ä+%?#")

@@ -32,7 +32,7 @@ impl Trust {
         self.connector_in(Duration::ZERO)
     }
 
-    /// Trusts whom it will trust after this time.
+    /// A connector that validates certificates as of `ahead` from now.
     pub fn connector_in(&self, ahead: Duration) -> Result<TlsConnector, Failure> {
         let named = self
             .ca_cert
@@ -41,7 +41,8 @@ impl Trust {
         let named = named
             .transpose()
             .map_err(|cause| Failure::new(Exit::Usage, cause.to_string()))?;
-        // These files may be missing while they are replaced. The other certificates still count.
+        // These files may be missing while they are being replaced. The other certificates are
+        // still trusted.
         let own_ca = self
             .own_ca
             .iter()

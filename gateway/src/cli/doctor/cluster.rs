@@ -1,4 +1,4 @@
-//! The server's cluster: whether every node is up and every group has a quorum.
+//! Checks the server's cluster: whether every node is up and every group has a quorum.
 
 use super::Finding;
 use crate::cli::client::Client;

@@ -1,4 +1,4 @@
-//! The disk below the data directory, and the limits of processes.
+//! Checks the disk that holds the data directory, and process limits.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -12,7 +12,7 @@ use super::Finding;
 use crate::cli::exit::Failure;
 use crate::cli::status::size;
 
-/// A store needs about this much for itself.
+/// A store needs about this much space for its own use.
 const LITTLE_ROOM: u64 = 1 << 30;
 /// Thousands of clients have a connection each, and the log has files of its own.
 const ENOUGH_FILES: u64 = 8_192;
@@ -25,12 +25,12 @@ const BTRFS: u64 = 0x9123_683E;
 const ZFS: u64 = 0x2FC1_2FC1;
 const BCACHEFS: u64 = 0xCA45_1A4E;
 
-/// Kinds of file systems that a store should not lie on, by their number (statfs(2)).
+/// File systems unsuitable for a store, keyed by magic number (statfs(2)).
 const DOUBTFUL: [(u64, &str, &str); 6] = [
     (
         0x0102_1994,
         "tmpfs",
-        "it is memory, and empty after a restart",
+        "it is held in memory and is empty after a reboot",
     ),
     (0x6969, "NFS", "an fsync may not reach the server's disk"),
     (
@@ -46,12 +46,12 @@ const DOUBTFUL: [(u64, &str, &str); 6] = [
     (
         0x6573_5546,
         "FUSE",
-        "what an fsync does there depends on the program behind it",
+        "fsync behavior depends on the FUSE implementation",
     ),
     (
         0x794C_7630,
         "overlayfs",
-        "it goes with its container: use a volume",
+        "it is deleted with its container; use a volume",
     ),
 ];
 
@@ -64,7 +64,7 @@ pub fn look(data_dir: &Path) -> Vec<Finding> {
     found
 }
 
-/// The directory itself, or where it would be made.
+/// The directory itself, or its nearest existing ancestor.
 fn nearest(data_dir: &Path) -> PathBuf {
     let whole = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
     let found = whole.ancestors().find(|dir| dir.is_dir());
@@ -74,12 +74,12 @@ fn nearest(data_dir: &Path) -> PathBuf {
 fn cannot(name: &'static str, what: &str, dir: &Path, cause: &io::Error) -> Finding {
     let what = format!("cannot {what} {}", dir.display());
     Finding::fails(name, &Failure::io(what, cause))
-        .fix("run this as the user that the server runs as, or name its directory: --data-dir DIR")
+        .fix("run this as the user that the server runs as, or specify its directory: --data-dir DIR")
 }
 
 fn room(dir: &Path) -> Finding {
     match rustix::fs::statvfs(dir) {
-        Err(cause) => cannot("room", "look at", dir, &cause.into()),
+        Err(cause) => cannot("room", "inspect", dir, &cause.into()),
         Ok(stat) => {
             let free = stat.f_bavail * stat.f_frsize;
             let all = stat.f_blocks * stat.f_frsize;
@@ -88,7 +88,7 @@ fn room(dir: &Path) -> Finding {
                 true => Finding::warns(
                     "room",
                     what,
-                    "make room: a full disk takes deletes, and no new objects",
+                    "free up space: a full disk accepts deletes but no new objects",
                 ),
                 false => Finding::ok("room", what),
             }
@@ -96,7 +96,7 @@ fn room(dir: &Path) -> Finding {
     }
 }
 
-/// `None`: the directory cannot be looked at, which `room` reports.
+/// `None` if the directory cannot be inspected, which `room` reports.
 fn file_system(dir: &Path) -> Option<u64> {
     Some(rustix::fs::statfs(dir).ok()?.f_type as u64 & 0xFFFF_FFFF)
 }
@@ -153,7 +153,7 @@ fn doubtful_disk(dir: &Path) -> Option<Finding> {
     Some(Finding::warns(
         "disk",
         format!("{} is on {name}: {why}", dir.display()),
-        "put the data directory on a disk of this machine, with ext4 or XFS: --data-dir DIR",
+        "put the data directory on a local disk with ext4 or XFS: --data-dir DIR",
     ))
 }
 
@@ -167,7 +167,7 @@ fn fsync(dir: &Path) -> Finding {
     }
 }
 
-/// How long each write of 4 KiB took until it was on the disk.
+/// How long each 4 KiB write took to become durable.
 fn time_fsyncs(path: &Path) -> io::Result<Vec<Duration>> {
     let mut file = OpenOptions::new().write(true).create_new(true).open(path)?;
     let begun = Instant::now();
@@ -187,14 +187,14 @@ fn judge_fsyncs(mut times: Vec<Duration>) -> Finding {
     let (median, worst) = (at(50).unwrap_or_default(), at(99).unwrap_or_default());
     let ms = |time: Duration| format!("{:.2} ms", time.as_secs_f64() * 1_000.0);
     let what = format!(
-        "{} for half of them, {} for 99 of 100",
+        "p50 {}, p99 {}",
         ms(median),
         ms(worst)
     );
     match median > SLOW_FSYNC {
         true => Finding::warns(
             "fsync",
-            format!("{what}: each write of a client waits that long"),
+            format!("{what}: every client write waits that long"),
             "put the data directory on an SSD, or on a disk that no other program writes to",
         ),
         false => Finding::ok("fsync", what),
@@ -207,11 +207,11 @@ fn files() -> Finding {
     match most {
         Some(most) if most < ENOUGH_FILES => Finding::warns(
             "files",
-            format!("a process here may open {most} files, and each connection is one"),
+            format!("a process can open only {most} files, and each connection uses one"),
             "raise the hard limit: ulimit -Hn 65536, or LimitNOFILE=65536 in the service",
         ),
-        Some(most) => Finding::ok("files", format!("a process may open {most}")),
-        None => Finding::ok("files", "a process may open any number"),
+        Some(most) => Finding::ok("files", format!("the open file limit is {most}")),
+        None => Finding::ok("files", "there is no open file limit"),
     }
 }
 
@@ -222,11 +222,11 @@ mod tests {
     use crate::cli::doctor::Verdict;
 
     #[test]
-    fn a_slow_disk_is_told_from_a_quick_one() {
+    fn slow_fsync_gets_a_warning() {
         let of = |ms: u64| judge_fsyncs(vec![Duration::from_millis(ms); 100]);
         assert_eq!(
             of(1).what,
-            "1.00 ms for half of them, 1.00 ms for 99 of 100"
+            "p50 1.00 ms, p99 1.00 ms"
         );
         assert_eq!(
             (of(1).verdict, of(50).verdict),
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_at_the_disk_leaves_nothing_behind() {
+    fn disk_check_leaves_no_files_behind() {
         let dir = tempfile::tempdir().unwrap();
         let found = look(&dir.path().join("not/made/yet"));
         assert!(

@@ -1,8 +1,8 @@
-//! `minikv doctor`: looks at the machine and at the server on it, and says what is wrong and what to do about it.
+//! `minikv doctor`: checks the machine and its server, and reports problems and how to fix them.
 //!
 //! Always true:
-//! * each finding stands for itself: one that fails stops no other;
-//! * what a check has written is gone afterwards.
+//! * checks are independent: one failure does not stop the others;
+//! * a check removes everything that it wrote.
 
 mod cluster;
 mod machine;
@@ -97,7 +97,7 @@ pub async fn run(args: DoctorArgs, output: Output) -> Result<(), Failure> {
         Prefer::Environment,
     )?;
     let mut findings = Vec::new();
-    // What this machine is like says nothing about a server elsewhere.
+    // Checks of this machine say nothing about a remote server.
     if is_here(&target) || args.target.data_dir.is_some() {
         findings.extend(machine::look(&target.data_dir));
     }
@@ -114,8 +114,8 @@ pub async fn run(args: DoctorArgs, output: Output) -> Result<(), Failure> {
     )?;
     match fail {
         0 => Ok(()),
-        1 => Err(Failure::new(Exit::Failure, "one check fails")),
-        _ => Err(Failure::new(Exit::Failure, format!("{fail} checks fail"))),
+        1 => Err(Failure::new(Exit::Failure, "1 check failed")),
+        _ => Err(Failure::new(Exit::Failure, format!("{fail} checks failed"))),
     }
 }
 
@@ -130,11 +130,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_says_what_and_what_to_do() {
-        let full = Finding::warns("disk", "2 GiB\nfree", "make room\nor add a node");
+    fn finding_shows_the_problem_and_its_fix() {
+        let full = Finding::warns("disk", "2 GiB\nfree", "free space\nor add a node");
         assert_eq!(
             full.text(),
-            "WARNS  disk        2 GiB\\nfree\n                   fix: make room\n                        or add a node\n"
+            "WARNS  disk        2 GiB\\nfree\n                   fix: free space\n                        or add a node\n"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Stored policies that AWS and MinIO would read differently.
+//! Finds stored policies that AWS and MinIO would interpret differently.
 
 use http::Method;
 

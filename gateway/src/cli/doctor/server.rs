@@ -1,4 +1,5 @@
-//! The server as a client sees it: whether it is there and ready, its clock, its certificate, and an object that goes there and back.
+//! Checks the server from a client's view: reachability, readiness, clock, certificate, and an
+//! object round trip.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -14,7 +15,7 @@ use crate::cli::target::Target;
 use crate::http::admin::Status;
 use crate::object::dates;
 
-/// Servers refuse signatures that are older than a quarter of an hour.
+/// Servers reject signatures that are more than 15 minutes old.
 const REFUSED_FROM: u64 = 15 * 60;
 const DOUBTFUL_FROM: u64 = 30;
 const RENEWED_BEFORE: Duration = Duration::from_secs(14 * 86_400);
@@ -58,9 +59,9 @@ async fn ready(client: &Client) -> Result<Vec<Finding>, Failure> {
     found.insert(
         0,
         match status {
-            StatusCode::OK => Finding::ok("server", "it is there, and ready"),
+            StatusCode::OK => Finding::ok("server", "reachable and ready"),
             _ => {
-                let what = format!("it is there, and not ready ({status})");
+                let what = format!("reachable but not ready ({status})");
                 Finding::fails("server", &Failure::new(Exit::Unavailable, what))
                     .fix("minikv status")
             }
@@ -69,7 +70,7 @@ async fn ready(client: &Client) -> Result<Vec<Finding>, Failure> {
     Ok(found)
 }
 
-/// The lines of `/readyz?verbose` that name a problem.
+/// The lines of `/readyz?verbose` that report a problem.
 fn failed_checks(text: &str) -> Vec<Finding> {
     let failed = text.lines().filter(|line| !line.starts_with("[+]"));
     let vital = failed.clone().filter_map(|line| line.strip_prefix("[-]"));
@@ -82,16 +83,16 @@ fn failed_checks(text: &str) -> Vec<Finding> {
 
 fn clocks(ours: u64, theirs: u64) -> Finding {
     let apart = ours.abs_diff(theirs);
-    let what = format!("this machine's and the server's are {apart} s apart");
-    let fix = "set both by the network: timedatectl set-ntp true";
+    let what = format!("the local and server clocks are {apart} s apart");
+    let fix = "synchronize both with NTP: timedatectl set-ntp true";
     match apart {
         REFUSED_FROM.. => Finding::fails("clocks", &Failure::new(Exit::Failure, what)).fix(fix),
         DOUBTFUL_FROM.. => Finding::warns("clocks", what, fix),
-        _ => Finding::ok("clocks", "this machine's and the server's agree"),
+        _ => Finding::ok("clocks", "the local and server clocks agree"),
     }
 }
 
-/// Only root may see this; for others there is nothing to say.
+/// Only root may read this. Reports nothing for other users.
 async fn damage(target: &Target) -> Vec<Finding> {
     let Ok(client) = Client::admin(target.clone()) else {
         return Vec::new();
@@ -111,17 +112,17 @@ async fn of_certificate(target: &Target) -> Finding {
         client.certificate_ends_within(RENEWED_BEFORE).await
     };
     match ends.await {
-        Ok(false) => Finding::ok("https", "the certificate is good for two weeks at least"),
+        Ok(false) => Finding::ok("https", "the certificate is valid for at least two more weeks"),
         Ok(true) => Finding::warns(
             "https",
-            "the certificate ends within two weeks",
-            "renew it in place: the server reads the files of --tls-cert and --tls-key again",
+            "the certificate expires within two weeks",
+            "renew it in place: the server reloads the --tls-cert and --tls-key files",
         ),
         Err(failure) => Finding::fails("https", &failure),
     }
 }
 
-/// Puts an object, reads it and deletes it, in a bucket of its own.
+/// Writes, reads and deletes an object in a temporary bucket.
 async fn there_and_back(target: &Target) -> Result<String, Failure> {
     let client = Client::new(target.clone())?;
     let bucket = format!("minikv-doctor-{:016x}", random::u64());
@@ -132,7 +133,7 @@ async fn there_and_back(target: &Target) -> Result<String, Failure> {
             if denied.exit == Exit::Denied && denied.code.as_deref() == Some("AccessDenied") =>
         {
             client.send(Call::new(Method::GET)).await?;
-            return Ok("not tried: this key may not make buckets".to_owned());
+            return Ok("skipped: this key is not allowed to create buckets".to_owned());
         }
         Err(failure) => return Err(failure),
     }
@@ -150,12 +151,12 @@ async fn there_and_back(target: &Target) -> Result<String, Failure> {
         let get = begun.elapsed();
         match read == body {
             true => Ok((put, get)),
-            false => Err(Failure::new(Exit::Failure, "an object came back changed")
-                .fix("look for a proxy that changes what it passes on")),
+            false => Err(Failure::new(Exit::Failure, "the object read back differs from the one written")
+                .fix("check for a proxy that modifies request or response bodies")),
         }
     };
     let times = times.await;
-    // Of these, the first failure counts.
+    // Always clean up, and report the first failure.
     let deleted = client.send(object(Method::DELETE)).await;
     let unmade = client.send(Call::new(Method::DELETE).bucket(&bucket)).await;
     let (put, get) = times?;
@@ -170,13 +171,13 @@ mod tests {
     use crate::cli::doctor::Verdict::{Fails, Ok, Warns};
 
     #[test]
-    fn clocks_may_be_a_little_apart() {
+    fn small_clock_skew_is_tolerated() {
         let verdicts = [1_000, 1_029, 1_030, 1_900].map(|theirs| clocks(1_000, theirs).verdict);
         assert_eq!(verdicts, [Ok, Ok, Warns, Fails]);
     }
 
     #[test]
-    fn what_the_server_complains_of_is_passed_on() {
+    fn failed_readiness_checks_become_findings() {
         let text = "[+]serving ok\n[-]groups failed: 2 of 17\n[!]room failed: full\nnot ready\n";
         let found = failed_checks(text);
         let found: Vec<_> = found.iter().map(|f| (f.verdict, &*f.what)).collect();

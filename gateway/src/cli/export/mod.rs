@@ -1,11 +1,12 @@
 //! `minikv export`: writes the objects of a bucket as plain files.
 //!
 //! Always true:
-//! * a file appears under its name only when it is whole, and has the time of its object;
-//! * what is there with the same size and time is not read again, so an export that was stopped goes on;
-//! * nothing is deleted; an object that cannot be read is named, and the others follow.
+//! * a file appears under its name only when it is complete, and has its object's modification
+//!   time;
+//! * an existing file with the same size and time is skipped, so an interrupted export resumes;
+//! * nothing is deleted; an unreadable object is reported, and the export continues.
 //!
-//! Elsewhere: names of files (`names`), the directory of a server that does not run (`stopped`).
+//! Elsewhere: file names (`names`), reading the data directory of a stopped server (`stopped`).
 
 mod names;
 mod stopped;
@@ -81,11 +82,11 @@ pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
     let client = Client::new(target)?;
     let from = args.from.strip_prefix("s3://").unwrap_or(&args.from);
     let (bucket, prefix) = from.split_once('/').unwrap_or((from, ""));
-    let cannot = |cause| Failure::io(format!("cannot make {}", args.dir.display()), &cause);
+    let cannot = |cause| Failure::io(format!("cannot create {}", args.dir.display()), &cause);
     fs::create_dir_all(&args.dir).map_err(cannot)?;
     let done = all(&client, bucket, prefix, &args.dir, output).await?;
     let text = format!(
-        "{from} -> {}: {} written ({} bytes), {} there already",
+        "{from} -> {}: {} written ({} bytes), {} already present",
         args.dir.display(),
         done.written,
         done.bytes,
@@ -96,12 +97,12 @@ pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
     match done.failed {
         0 if stopped.is_some_and(|stopped| !stopped.losses.is_empty()) => Err(Failure::new(
             Exit::Failure,
-            "the damage has cost requests, so objects may be missing or old; the lines above name them",
+            "some requests were lost to the damage, so objects may be missing or outdated; see the lines above",
         )),
         0 => Ok(()),
         failed => Err(Failure::new(
             Exit::Failure,
-            format!("{failed} objects could not be written; the lines above name them"),
+            format!("{failed} objects could not be written; see the lines above"),
         )),
     }
 }
@@ -140,7 +141,7 @@ async fn all(
                     done.bytes += object.size;
                 }
                 Ok(false) => done.there += 1,
-                // The others would fail, too.
+                // The other objects would fail too.
                 Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
                 Err(mut failure) => {
                     done.failed += 1;
@@ -157,7 +158,7 @@ async fn all(
     }
 }
 
-/// `None`: the list is not readable there.
+/// `None` if the listing entry cannot be parsed.
 fn object(line: &Element) -> Option<Object> {
     let modified = dates::parse_rfc3339(line.text_of("LastModified"))?;
     Some(Object {
@@ -167,7 +168,7 @@ fn object(line: &Element) -> Option<Object> {
     })
 }
 
-/// False: it is there already.
+/// Returns false if the file is already up to date.
 async fn write(
     client: &Client,
     bucket: &str,
@@ -192,7 +193,8 @@ async fn write(
     let (head, body) = client.open(call).await?.into_parts();
     let part = dir.join(format!(".{:016x}.export", random::u64()));
     into_file(client, &head.headers, body, &part, bar).await?;
-    // Meanwhile another object may have made a directory of this name. From here on nothing comes between.
+    // Another object may have created a directory with this name in the meantime. Nothing can
+    // interleave from here on.
     let moved = || {
         let written = File::options().write(true).open(&part)?;
         written.set_modified(object.modified)?;

@@ -2,9 +2,9 @@ use super::*;
 use crate::auth::action::Scope;
 use crate::auth::policy::builtin::{self, ALL};
 
-/// Every action, and which roles may do it.
+/// Checks every action against the roles that may perform it.
 #[test]
-fn every_role_may_do_what_its_description_says() {
+fn every_role_allows_what_its_description_says() {
     let may = |role: &str, action: Action| {
         let resource = match action.scope() {
             Scope::Service => Resource::Service,
@@ -36,7 +36,7 @@ fn every_role_may_do_what_its_description_says() {
 }
 
 #[test]
-fn minios_names_of_policies_are_known() {
+fn minio_policy_names_are_recognized() {
     for name in [
         "readonly",
         "readwrite",

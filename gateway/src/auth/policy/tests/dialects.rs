@@ -63,7 +63,7 @@ fn object_pattern_covers_its_bucket_only_in_minios_dialect() {
 }
 
 #[test]
-fn policy_that_names_bucket_and_objects_has_one_reading() {
+fn policy_listing_bucket_and_objects_is_the_same_in_both_dialects() {
     let both =
         "{'Effect':'Allow','Action':'s3:*','Resource':['arn:aws:s3:::app','arn:aws:s3:::app/*']}";
     for same in [both, &statement("Allow", "s3:GetObject", "app/*")] {
@@ -97,7 +97,7 @@ fn object_actions_cover_versions_in_minios_dialect() {
 }
 
 #[test]
-fn admin_actions_grant_only_what_is_as_powerful() {
+fn admin_actions_grant_only_equally_powerful_actions() {
     let granted = |statements: &str| -> Vec<Action> {
         let policy = parse(statements, Dialect::Minio);
         let all = Action::ALL.iter().copied();

@@ -1,4 +1,4 @@
-//! Examples and rules of AWS's manual.
+//! Examples and rules from the AWS documentation.
 
 use super::Verdict::{Allow, AllowAccount, Deny, Nothing};
 use super::*;
@@ -15,7 +15,7 @@ const PUBLIC_READ: &str = r#"{
 }"#;
 
 #[test]
-fn a_public_bucket_is_read_by_everybody_and_written_by_nobody() {
+fn public_read_policy_allows_reads_but_not_writes() {
     let policy = of_bucket(PUBLIC_READ);
     for who in [Who::Nobody, ann()] {
         assert_eq!(
@@ -70,9 +70,9 @@ fn each_user_has_a_folder() {
     assert_eq!(
         put(user("*"), "home/ann/x"),
         Nothing,
-        "a name is no wildcard"
+        "a user name is not a wildcard"
     );
-    assert_eq!(put(Who::Nobody, "home//x"), Nothing, "nobody has no name");
+    assert_eq!(put(Who::Nobody, "home//x"), Nothing, "anonymous users have no user name");
     assert_eq!(
         ask(
             &policy,
@@ -86,7 +86,7 @@ fn each_user_has_a_folder() {
 }
 
 #[test]
-fn only_the_office_network_gets_in() {
+fn only_the_office_network_has_access() {
     let policy = of_bucket(
         r#"{"Version": "2012-10-17", "Statement": [
   {"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": ["arn:aws:s3:::photos", "arn:aws:s3:::photos/*"],
@@ -107,7 +107,7 @@ fn only_the_office_network_gets_in() {
     assert_eq!(get("::ffff:203.0.113.200"), Allow(1));
     assert_eq!(get("2001:db8:1234:5678::9"), Allow(1));
     assert_eq!(get("203.0.114.1"), Deny(0));
-    // Without an address the opposite of a test holds.
+    // Without an address, the negated test holds.
     assert_eq!(
         ask(&policy, ann(), Action::GetObject, key("a"), &[]),
         Deny(0)
@@ -115,7 +115,7 @@ fn only_the_office_network_gets_in() {
 }
 
 #[test]
-fn a_deny_wins_wherever_it_stands() {
+fn deny_wins_regardless_of_statement_order() {
     let allow = r#"{"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::photos/*"}"#;
     let deny = r#"{"Effect": "Deny", "Principal": {"AWS": "arn:aws:iam::000000000007:user/ann"}, "Action": "s3:Delete*",
                    "Resource": "arn:aws:s3:::photos/*"}"#;
@@ -136,9 +136,10 @@ fn a_deny_wins_wherever_it_stands() {
     }
 }
 
-/// "When you name an account, you leave it to the account who of its users may."
+/// Granting access to an account leaves it to that account to decide which of its users have
+/// access.
 #[test]
-fn an_account_passes_on_what_it_is_allowed() {
+fn account_delegates_the_access_it_is_granted() {
     let account = |effect: &str, name: &str| {
         of_bucket(&format!(
             r#"{{"Statement": {{"Effect": "{effect}", "Principal": {{"AWS": "{name}"}}, "Action": "s3:GetObject",
@@ -164,9 +165,9 @@ fn an_account_passes_on_what_it_is_allowed() {
     assert_eq!(get(&account("Allow", "000000000008"), ann()), Nothing);
 }
 
-/// The manual's example: all but Bob are denied, other users of his account among them.
+/// The manual's example: everyone but Bob is denied, including other users of his account.
 #[test]
-fn not_principal_spares_only_whom_it_names() {
+fn not_principal_exempts_only_the_listed_principals() {
     let policy = of_bucket(
         r#"{"Version": "2012-10-17", "Statement": [{"Effect": "Deny", "NotPrincipal": {"AWS": [
              "arn:aws:iam::000000000007:user/bob", "arn:aws:iam::000000000007:root"]},
@@ -178,9 +179,9 @@ fn not_principal_spares_only_whom_it_names() {
     assert_eq!(get(Who::Nobody), Deny(0));
 }
 
-/// What each kind of test says when the request has no such key, one that matches, and one that does not.
+/// The result of each operator when the key is missing, matches, and does not match.
 #[test]
-fn a_missing_key_fails_a_test_and_fulfils_its_opposite() {
+fn missing_key_fails_a_test_and_satisfies_its_negation() {
     let table = [
         ("StringEquals", "public", false, true, false),
         ("StringNotEquals", "public", true, false, true),
@@ -213,7 +214,7 @@ fn a_missing_key_fails_a_test_and_fulfils_its_opposite() {
 
 /// The manual's table of `ForAllValues` and `ForAnyValue`.
 #[test]
-fn several_values_are_judged_all_or_any() {
+fn multivalued_keys_are_evaluated_with_all_or_any() {
     let judge = |operator: &str, tags: &[&str]| {
         let policy = of_user(&format!(
             r#"{{"Statement": {{"Effect": "Allow", "Action": "s3:PutObject", "Resource": "*",
@@ -243,7 +244,7 @@ fn several_values_are_judged_all_or_any() {
 }
 
 #[test]
-fn an_arn_is_compared_part_by_part() {
+fn arn_is_compared_part_by_part() {
     let judge = |operator: &str, pattern: &str| {
         let policy = of_user(&format!(
             r#"{{"Statement": {{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*",
@@ -287,7 +288,7 @@ fn variables_are_literal_text_before_version_2012() {
 }
 
 #[test]
-fn special_characters_and_defaults_stand_in_variables() {
+fn variables_support_special_characters_and_defaults() {
     let get = |resource: &str, who, path| {
         let policy = of_user(&format!(
             r#"{{"Version": "2012-10-17", "Statement": {{"Effect": "Allow", "Action": "s3:GetObject",
@@ -303,9 +304,9 @@ fn special_characters_and_defaults_stand_in_variables() {
     assert!(get("?", ann(), "ä"), "? is a character, not a byte");
 }
 
-/// A variable without a value never opens anything, and a Deny for all but those who have it holds.
+/// A variable without a value never grants access, and a negated Deny that uses it still applies.
 #[test]
-fn a_variable_without_a_value_helps_nobody() {
+fn variable_without_a_value_never_grants_access() {
     let judge = |effect: &str, resource: &str| {
         let policy = of_bucket(&format!(
             r#"{{"Version": "2012-10-17", "Statement": {{"Effect": "{effect}", "Principal": "*", "Action": "s3:GetObject",
@@ -321,7 +322,7 @@ fn a_variable_without_a_value_helps_nobody() {
 
 /// Readers of docs/access.md copy them.
 #[test]
-fn the_examples_of_our_own_manual_are_accepted() {
+fn examples_in_the_minikv_docs_are_accepted() {
     let page = include_str!("../../../../../docs/access.md");
     let examples = page.split("```json\n").skip(1);
     let examples: Vec<&str> = examples
@@ -336,9 +337,9 @@ fn the_examples_of_our_own_manual_are_accepted() {
     }
 }
 
-/// Patterns that take exponential time where every `*` is tried again.
+/// This pattern would take exponential time if every `*` were backtracked.
 #[test]
-fn a_hostile_pattern_costs_little() {
+fn pathological_pattern_matches_quickly() {
     let pattern = "*a".repeat(2_000);
     let policy = of_user(&format!(
         r#"{{"Statement": {{"Effect": "Deny", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::photos/{pattern}b"}}}}"#

@@ -1,4 +1,4 @@
-//! The evaluator against the naive one, on made-up policies and requests.
+//! Compares the evaluator with the naive one on generated policies and requests.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 use super::naive::{self, Answer, Ask};
 use super::*;
 
-/// xorshift: the same seed, the same cases.
+/// xorshift: the same seed gives the same cases.
 struct Dice(u64);
 
 impl Dice {
@@ -176,7 +176,7 @@ fn condition(dice: &mut Dice) -> (String, &'static str, Json) {
     }
     let set = dice.pick(&["", "", "", "ForAllValues:", "ForAnyValue:"]);
     let if_exists = dice.pick(&["", "", "IfExists"]);
-    // `arn:*:root` has too few parts, which makes it no ARN.
+    // `arn:*:root` has too few parts to be an ARN.
     let values: Vec<&str> = values
         .iter()
         .copied()
@@ -242,7 +242,7 @@ fn request(dice: &mut Dice) -> (Ask, Action, Option<&'static str>) {
         let id = format!("id-{}", user.as_deref().unwrap_or("root"));
         (dice.pick(&ACCOUNTS).to_owned(), user, id)
     });
-    // As the manual's table of principals has it.
+    // Follows the manual's table of principals.
     let mut of_caller = |key: &str, value: String| context.insert(key.to_owned(), vec![value]);
     match &who {
         None => {
@@ -292,9 +292,9 @@ impl Facts for Ask {
     }
 }
 
-/// `MINIKV_POLICY_CASES=5000000` for more, `MINIKV_POLICY_SEED` for others.
+/// Set `MINIKV_POLICY_CASES=5000000` for more cases, or `MINIKV_POLICY_SEED` for different ones.
 #[test]
-fn a_policy_says_what_awss_manual_says_it_does() {
+fn evaluator_agrees_with_the_reference_evaluator() {
     let number = |name: &str, default: u64| {
         let set = std::env::var(name).ok();
         set.map_or(default, |text| text.parse().unwrap())
@@ -319,7 +319,7 @@ fn a_policy_says_what_awss_manual_says_it_does() {
         };
         let read = match Policy::parse(policy.to_string().as_bytes(), kind) {
             Ok(read) => read,
-            // Made up without sense, and refused for it.
+            // The generated policy makes no sense and was rightly rejected.
             Err(error) if error.message.contains("not apply to") => continue,
             Err(error) => panic!("{error}\n{policy:#}"),
         };

@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use super::*;
 use crate::auth::action::Action;
 
-/// Condition keys, in small letters, with their values.
+/// Lowercase condition keys with their values.
 struct Given<'a>(&'a [(&'a str, &'a str)]);
 
 impl Facts for Given<'_> {

@@ -1,4 +1,5 @@
-//! A second evaluator, written from AWS's manual as simply as possible: no compiled form, no speed, no code of the first.
+//! A reference evaluator, written from the AWS documentation as simply as possible. It has no
+//! compiled form or optimizations, and shares no code with the real one.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ pub struct Ask {
     pub action: String,
     /// `arn:aws:s3:::bucket/key`
     pub arn: String,
-    /// With those of the caller. Names in small letters.
+    /// Includes the caller's keys. Names are in lowercase.
     pub context: BTreeMap<String, Vec<String>>,
 }
 
@@ -25,7 +26,7 @@ pub enum Answer {
     Nothing,
 }
 
-/// Yes, no, or it cannot be said because a variable has no value.
+/// Yes, no, or unknown because a variable has no value.
 type Maybe = Option<bool>;
 
 pub fn answer(policy: &Json, ask: &Ask) -> Answer {
@@ -65,7 +66,7 @@ fn texts(value: &Json) -> Vec<String> {
     list(value).into_iter().map(text).collect()
 }
 
-/// Whether the caller is meant, and whether only through its account.
+/// Whether the statement applies to the caller, and whether only through its account.
 fn principal(statement: &Json, ask: &Ask, is_deny: bool) -> (bool, bool) {
     if statement["NotPrincipal"] != Json::Null {
         let spared = names(&statement["NotPrincipal"], ask);
@@ -136,7 +137,8 @@ fn resource(statement: &Json, ask: &Ask, is_deny: bool, has_variables: bool) -> 
     decided(found.collect(), is_not, is_deny)
 }
 
-/// One of them is enough; of a `Not` none may match. What cannot be said is decided against the caller.
+/// One match is enough; with `Not`, none may match. An unknown result is decided against the
+/// caller.
 fn decided(found: Vec<Maybe>, is_not: bool, is_deny: bool) -> bool {
     if found.contains(&Some(true)) {
         !is_not
@@ -307,7 +309,7 @@ fn exact(text: &str) -> Vec<Symbol> {
     text.chars().map(Symbol::Letter).collect()
 }
 
-/// The pattern with the values of its variables, which are taken as they are.
+/// The pattern with its variables replaced by their literal values.
 fn filled(pattern: &str, ask: &Ask, has_variables: bool, wildcards: bool) -> Option<Vec<Symbol>> {
     let plain = |text: &str| {
         if wildcards {

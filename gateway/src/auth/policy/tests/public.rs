@@ -9,7 +9,7 @@ fn is_public(principal: &str, condition: &str) -> bool {
 }
 
 #[test]
-fn a_policy_is_public_as_aws_defines_it() {
+fn policy_is_public_as_aws_defines_it() {
     assert!(is_public(r#""*""#, ""));
     assert!(is_public(r#"{"AWS": ["000000000007", "*"]}"#, ""));
     assert!(!is_public(r#"{"AWS": "000000000007"}"#, ""));
@@ -66,16 +66,17 @@ fn a_policy_is_public_as_aws_defines_it() {
 }
 
 #[test]
-fn a_deny_makes_nothing_public() {
+fn deny_makes_nothing_public() {
     let policy = of_bucket(
         r#"{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "*"}}"#,
     );
     assert!(!policy.is_public());
 }
 
-/// Where bucket names are a tenant's own, nobody else could use what a policy gives.
+/// If a tenant has its own bucket namespace, other accounts could not use the access that a policy
+/// grants.
 #[test]
-fn a_bucket_with_an_own_name_is_opened_to_its_own_account_only() {
+fn bucket_in_a_tenant_namespace_grants_only_to_its_own_account() {
     let stays = |effect: &str, principal: &str| {
         let text = format!(
             "{{\"Version\":\"2012-10-17\",\"Statement\":\n{{\"Effect\":\"{effect}\",\"Principal\":{principal},\

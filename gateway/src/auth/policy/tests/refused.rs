@@ -1,4 +1,4 @@
-//! Policies that are refused, with the place and the advice.
+//! Policies that are rejected, with the position and advice in each error.
 
 use super::*;
 
@@ -30,7 +30,7 @@ fn with(element: &str, value: &str) -> String {
 }
 
 #[test]
-fn a_wrong_statement_is_refused_with_its_place() {
+fn invalid_statement_is_rejected_with_its_position() {
     let table = [
         (
             "Effect",
@@ -70,7 +70,7 @@ fn a_wrong_statement_is_refused_with_its_place() {
         (
             "Action",
             r#""minikv:ManageUsers""#,
-            "Policy has invalid action: line 2, column 12: \"minikv:ManageUsers\" is not done to buckets",
+            "Policy has invalid action: line 2, column 12: \"minikv:ManageUsers\" does not apply to buckets",
         ),
         (
             "Action",
@@ -85,7 +85,7 @@ fn a_wrong_statement_is_refused_with_its_place() {
         (
             "Action",
             r#""s3:ListBucket""#,
-            "Action does not apply to any resource(s) in statement: line 2, column 12: this one needs the bucket: add \"arn:aws:s3:::photos\" to Resource",
+            "Action does not apply to any resource(s) in statement: line 2, column 12: this action applies to the bucket: add \"arn:aws:s3:::photos\" to Resource",
         ),
         ("Resource", "", "Missing required field Resource: "),
         (
@@ -101,12 +101,12 @@ fn a_wrong_statement_is_refused_with_its_place() {
         (
             "Resource",
             r#""photos/*""#,
-            "Policy has invalid resource: line 2, column 14: \"photos/*\" names none; write \"arn:aws:s3:::BUCKET\"",
+            "Policy has invalid resource: line 2, column 14: \"photos/*\" is not an S3 resource; write \"arn:aws:s3:::BUCKET\"",
         ),
         (
             "Resource",
             r#""arn:aws:s3:::photos""#,
-            "Action does not apply to any resource(s) in statement: line 2, column 84: this one needs objects: ",
+            "Action does not apply to any resource(s) in statement: line 2, column 84: this action applies to objects: ",
         ),
         (
             "Resource",
@@ -132,12 +132,12 @@ fn a_wrong_statement_is_refused_with_its_place() {
         (
             "Principal",
             r#"{"Service": "cloudtrail.amazonaws.com"}"#,
-            "Invalid principal in policy: line 2, column 16: minikv has no principals of the kind Service",
+            "Invalid principal in policy: line 2, column 16: minikv does not support Service principals",
         ),
         (
             "Principal",
             r#"{"Federated": "graph.facebook.com"}"#,
-            "Invalid principal in policy: line 2, column 16: minikv has no principals of the kind Federated",
+            "Invalid principal in policy: line 2, column 16: minikv does not support Federated principals",
         ),
         (
             "Principal",
@@ -147,7 +147,7 @@ fn a_wrong_statement_is_refused_with_its_place() {
         (
             "Principal",
             r#"{"AWS": "arn:aws:iam::000000000007:role/x"}"#,
-            "Invalid principal in policy: line 2, column 23: minikv has no roles and groups",
+            "Invalid principal in policy: line 2, column 23: minikv does not support roles or groups",
         ),
         (
             "Principal",
@@ -238,7 +238,7 @@ fn a_wrong_statement_is_refused_with_its_place() {
         (
             "Sid",
             "1",
-            "Invalid policy syntax: line 2, column 9: write Sid as a text",
+            "Invalid policy syntax: line 2, column 9: write Sid as a string",
         ),
     ];
     for (element, value, start) in table {
@@ -251,7 +251,7 @@ fn a_wrong_statement_is_refused_with_its_place() {
 }
 
 #[test]
-fn a_wrong_document_is_refused_with_its_place() {
+fn invalid_document_is_rejected_with_its_position() {
     let table = [
         (
             "",
@@ -280,7 +280,7 @@ fn a_wrong_document_is_refused_with_its_place() {
         ),
         (
             "{\"Id\": \"a\",\n\"Id\": \"b\"}",
-            "This policy contains invalid Json: line 2, column 1: \"Id\" stands here for the second time",
+            "This policy contains invalid Json: line 2, column 1: \"Id\" appears more than once",
         ),
         (
             "{\"Statment\": []}",
@@ -306,7 +306,7 @@ fn a_wrong_document_is_refused_with_its_place() {
 }
 
 #[test]
-fn a_policy_has_at_most_20_kb() {
+fn policy_is_limited_to_20_kb() {
     let mut text = with("Sid", r#""a""#).into_bytes();
     text.resize(LONGEST, b' ');
     assert!(Policy::parse(&text, Kind::Bucket("photos")).is_ok());
@@ -318,7 +318,7 @@ fn a_policy_has_at_most_20_kb() {
 }
 
 #[test]
-fn an_allow_for_all_but_somebody_is_refused() {
+fn allow_with_not_principal_is_rejected() {
     let text = with("Principal", "").replace(
         "\"Action\"",
         "\"NotPrincipal\": {\"AWS\": \"000000000007\"}, \"Action\"",
@@ -331,7 +331,7 @@ fn an_allow_for_all_but_somebody_is_refused() {
 }
 
 #[test]
-fn the_policy_of_a_user_names_no_principal() {
+fn user_policy_with_a_principal_is_rejected() {
     let error = error(with("Sid", r#""a""#).as_bytes(), Kind::User);
     assert!(
         error.starts_with("Policy document should not specify a principal: "),
@@ -339,9 +339,9 @@ fn the_policy_of_a_user_names_no_principal() {
     );
 }
 
-/// Notepad saves a byte-order mark, and lines that end with two characters.
+/// Notepad writes a byte-order mark and CRLF line endings.
 #[test]
-fn a_policy_saved_on_windows_is_read() {
+fn policy_saved_on_windows_is_accepted() {
     let text = format!("\u{feff}{}", with("Sid", r#""a""#).replace('\n', "\r\n"));
     let policy = Policy::parse(text.as_bytes(), Kind::Bucket("photos")).unwrap();
     assert_eq!(
@@ -351,9 +351,9 @@ fn a_policy_saved_on_windows_is_read() {
     assert!(policy.text().starts_with('{'));
 }
 
-/// AWS has more actions and keys than calls here need.
+/// AWS has more actions and keys than minikv uses.
 #[test]
-fn policies_written_for_aws_are_read() {
+fn policies_written_for_aws_are_accepted() {
     for action in [
         "s3:GetObjectTorrent",
         "s3:ReplicateObject",
