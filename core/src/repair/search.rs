@@ -1,17 +1,17 @@
-//! Looks through all rows of this copy, once, for bytes that they name and that do not lie here, and fetches them.
+//! Scans all rows of this replica once for referenced data that is missing locally, and fetches it.
 //!
 //! ```text
-//!   a few rows ──> which of their bytes have no place here? ──> watched ──> does the row still name them? ──> fetched
-//!        ^                                                                     no: the vshard is searched again
-//!        └── next rows ── next vshard ── end: the copy is complete, or owed what could not be fetched yet
+//!   a few rows ──> which of their bytes have no location? ──> watched ──> still referenced by the row? ──> fetched
+//!        ^                                                                     no: the shard is searched again
+//!        └── next rows ── next shard ── end: the replica is complete, or some fetches are still pending
 //! ```
 //! Always true:
-//! * one search reads each row once, however much is missing, and a group has one search at a time;
-//! * it goes on where it stopped. Nobody who asks how far it is begins another one;
-//! * all rows of a vshard are seen at one moment: a content that moves from one key to another is not missed;
-//! * little is held in memory: `MAX_ROWS` rows, `MAX_MISSING` things that are missing.
+//! * a search reads each row once, however much is missing, and a group runs one search at a time;
+//! * it resumes where it stopped. Polling its progress never starts another one;
+//! * all rows of a shard are read from one view, so content that moves between keys is not missed;
+//! * memory is bounded: `MAX_ROWS` rows and `MAX_MISSING` missing items.
 //!
-//! Elsewhere: what a search has found, for a leader that asks (`store::search`, `completeness`).
+//! Elsewhere: reporting search results to a leader (`store::search`, `completeness`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,39 +34,39 @@ use crate::store::Store;
 use crate::store::repair_queue::{Missing, Named};
 use crate::store::search::Search;
 
-/// Rows that are looked at without a pause.
+/// Rows that are scanned without yielding.
 const MAX_ROWS: usize = 1024;
-/// Things that are fetched before the search goes on. A row names a few at most.
+/// Missing items that are fetched before the search continues. A row references at most a few.
 const MAX_MISSING: usize = 64;
 
-/// The searches of one group, one after the other.
+/// Runs the searches of one group, one at a time.
 pub(super) struct Searcher {
     job: Job,
     pass: Option<Pass>,
-    /// No search begins before this: one that finds nothing new must not keep the node busy.
+    /// No search starts before this time, so that fruitless searches do not keep the node busy.
     rest_until: Option<Instant>,
 }
 
-/// A search under way.
+/// A search in progress.
 struct Pass {
     search: Arc<Search>,
     began: Instant,
     /// Snapshots that were installed before it began.
     installs: u64,
-    /// The first one is looked through now.
+    /// The shards left to scan, starting with the current one.
     vshards: VecDeque<VShard>,
     now: Option<Position>,
 }
 
-/// In one vshard.
+/// The position within one shard.
 struct Position {
     view: Arc<dyn View>,
     next: Bytes,
-    /// A row did not name any more what it had named in the view: another row may.
+    /// A row has lost a reference since the view was taken. Another row may have it now.
     has_changed: bool,
 }
 
-/// Something that has no place here, and the row that names it.
+/// Data without a local location, and the row that references it.
 struct Found {
     row: Bytes,
     what: Named,
@@ -88,12 +88,12 @@ impl Searcher {
         }
     }
 
-    /// Does a small part of the search, if there is one to do. Returns whether it goes on.
+    /// Runs one step of the search, if one is due. Returns whether more steps remain.
     pub(super) async fn go_on(&mut self, group: &Group) -> bool {
         let (replica, queue) = (&group.replica, &group.replica.repair_queue);
         let is_old = |pass: &mut Pass| pass.installs != replica.installs();
         if self.pass.take_if(is_old).is_some() {
-            // Other rows are here now, and a search through them is due.
+            // A snapshot has replaced the rows, so a new search is due.
             self.rest_until = None;
         }
         if self.pass.is_none() {
@@ -139,12 +139,12 @@ impl Pass {
         })
     }
 
-    /// Returns whether there is more to look at.
+    /// Returns whether there are more rows to scan.
     async fn step(&mut self, group: &Group) -> Result<bool, EngineError> {
         let replica = &group.replica;
         let Some(vshard) = self.vshards.front().copied() else {
             self.search.end();
-            tracing::debug!(group = %group.id, found = %self.search, "all rows were looked through");
+            tracing::debug!(group = %group.id, found = %self.search, "finished searching all rows");
             return Ok(false);
         };
         let now = self.now.get_or_insert_with(|| Position {
@@ -168,7 +168,8 @@ impl Pass {
         match page.next {
             Some(next) => now.next = next,
             None => {
-                // Again, if something may have moved. What was fetched is not missing any more.
+                // Rescan the shard if a reference may have moved. Fetched items are no longer
+                // missing.
                 if !now.has_changed {
                     self.vshards.pop_front();
                     self.search.count_vshard();
@@ -180,7 +181,7 @@ impl Pass {
     }
 }
 
-/// Looks at the next rows of a vshard.
+/// Scans the next rows of a shard.
 fn look(
     view: &dyn View,
     store: &Store,
@@ -214,7 +215,8 @@ fn look(
     })
 }
 
-/// Whether some of it has no place here. What the list of missing copies names for this node is fetched because of that.
+/// Whether any of this data has no local location. Ignores chunks on this node's list of missing
+/// copies, which are fetched anyway.
 fn is_missing(
     view: &dyn View,
     store: &Store,
@@ -239,8 +241,8 @@ fn is_missing(
     Ok(!missing.iter().all(is_listed))
 }
 
-/// Watches what was found, and keeps what its row names even then: from now on a drop is noticed. Also returns how many rows
-/// name something else by now.
+/// Starts watching the findings, so that later drops are noticed, and keeps those that their rows
+/// still reference. Also returns how many are no longer referenced by their rows.
 async fn still_named(
     replica: &Replica,
     vshard: VShard,

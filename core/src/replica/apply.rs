@@ -2,11 +2,12 @@
 //!
 //! ```text
 //!   entry ──> state::apply ──> changes ──> rows of the round, which the next entry sees ──> one write, with the applied mark
-//!         └──> the place of its payload is recorded
+//!         └──> the location of its payload is recorded
 //! ```
 //! Always true:
-//! * an entry that cannot be applied stops this copy. It is never skipped, and nothing is guessed;
-//! * entries before it in the round are written and answered.
+//! * an entry that cannot be applied stops this replica. It is never skipped, and nothing is
+//!   guessed;
+//! * earlier entries of the round are still written and get their responses.
 
 use std::io;
 use std::sync::Arc;
@@ -40,13 +41,13 @@ pub(crate) enum EntryError {
     /// It could not be read from the log.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// Its bytes cannot be understood.
+    /// It could not be decoded.
     #[error(transparent)]
     Malformed(#[from] Arc<io::Error>),
     /// A row that it needs could not be read, or this version does not know its kind.
     #[error(transparent)]
     Apply(#[from] ApplyError),
-    /// The place of its payload, or the changes of its round, could not be written.
+    /// Its payload's location, or the changes of its round, could not be written.
     #[error(transparent)]
     Engine(#[from] EngineError),
 }
@@ -58,8 +59,8 @@ impl From<io::Error> for EntryError {
 }
 
 impl EntryError {
-    /// The disk is at fault: what could not be read may be readable later, or come from another member. After any other error
-    /// the same would only happen again.
+    /// Whether this is a disk fault: the data may be readable later, or be fetched from another
+    /// replica. Any other error would only recur.
     pub(super) fn may_pass(&self) -> bool {
         matches!(
             self,
@@ -124,7 +125,7 @@ impl<'a> Round<'a> {
         };
         assert!(
             in_order,
-            "{}: entry {} where {expected} comes next",
+            "{}: got entry {}, expected entry {expected}",
             self.replica.id, entry.id.index
         );
         let answer = match &entry.command {
@@ -161,8 +162,8 @@ impl<'a> Round<'a> {
             index: id.index,
             term: id.term,
         };
-        // Also if this entry was refused and dropped its own payload: recovery records the place of every payload in the log,
-        // and only a recorded place can be forgotten.
+        // Record it even if this entry was rejected and dropped its own payload: recovery records
+        // the location of every payload in the log, and only a recorded location can be removed.
         if !frame.payload.is_empty() {
             self.replica.store.record_payload(payload)?;
         }
@@ -211,7 +212,7 @@ impl<'a> Round<'a> {
             replica.dealt.lock().extend(self.dealt);
         }
         if !self.dropped.is_empty() {
-            // Before their places can be forgotten, and after their rows are gone.
+            // Must happen after their rows are gone, and before their locations can be removed.
             watches.mark_dropped(&self.dropped);
             let now = clock::now();
             let mut queue = replica.to_forget.lock();
@@ -228,10 +229,10 @@ impl<'a> Round<'a> {
     }
 }
 
-/// What planted bugs do wrong.
+/// Faulty behavior for planted bugs.
 #[cfg(feature = "planted")]
 impl Mark {
-    /// Says of the last entry that it was not applied.
+    /// Marks the last entry as not applied.
     fn one_behind(&self) -> Mark {
         let before = |at: LogId| LogId {
             index: at.index.saturating_sub(1).max(1),

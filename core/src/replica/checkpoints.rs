@@ -1,9 +1,11 @@
-//! What this copy knows of its checkpoints: what has happened since the last one, which were begun and ended, how much log
-//! each of them has behind it.
+//! Checkpoint bookkeeping of a replica: growth since the last checkpoint, which ones have started
+//! and ended, and the log size at each.
 //!
-//! Always true: the places that a checkpoint needs are durable before the checkpoint is (`BeforeDurable`).
+//! Always true: the locations that a checkpoint needs are durable before the checkpoint is
+//! (`BeforeDurable`).
 //!
-//! Elsewhere: when a checkpoint is made, and how much log may go then (`group::checkpoint`); its files (`engine`).
+//! Elsewhere: when a checkpoint is made and how much log is purged then (`group::checkpoint`); its
+//! files (`engine`).
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,9 +18,10 @@ use crate::engine::{BeforeDurable, CheckpointInfo, EngineError};
 use crate::env::clock;
 use crate::types::KvError;
 
-/// Past checkpoints that are remembered: far more than fit between the newest one and the log that is kept for others.
+/// How many past checkpoints are tracked: far more than the log that is retained for other replicas
+/// can span.
 const MAX_REMEMBERED: usize = 64;
-/// How long one call waits for the end of a checkpoint, before the caller looks again.
+/// How long one call waits for a checkpoint to end before the caller checks again.
 const WAIT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// When a checkpoint is due.
@@ -26,11 +29,12 @@ const WAIT_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct CheckpointLimits {
     pub log_bytes: u64,
     pub entries: u64,
-    /// Bytes of log that are kept behind a checkpoint for members that lag. One that lags further gets a snapshot.
+    /// Log bytes retained behind a checkpoint for lagging replicas. One that lags further receives
+    /// a snapshot.
     pub keep_bytes: u64,
 }
 
-/// What has been applied since the last checkpoint, and would be replayed after a crash.
+/// The entries and bytes applied since the last checkpoint, which a crash would replay.
 #[derive(Debug, Default)]
 pub(crate) struct Growth {
     entries: AtomicU64,
@@ -65,7 +69,7 @@ impl Growth {
 #[derive(Debug, Default)]
 pub(super) struct CheckpointState {
     begun: u64,
-    /// Written or not.
+    /// Includes failed ones.
     ended: u64,
     made: u64,
     last_error: Option<String>,
@@ -81,7 +85,8 @@ impl Replica {
         self.checkpoint.lock().begun += 1;
         self.growth.reset(self.store.meta_written());
         let ready = self.forget_until(None);
-        // An engine may write more than its overlay, so after a failure all of the ballast is used.
+        // An engine may write more than its memtable, so after a failure, borrow all the reserved
+        // space.
         let bytes = match self.checkpoint_error() {
             None => self.engine.overlay_bytes() as u64,
             Some(_) => u64::MAX,
@@ -101,7 +106,7 @@ impl Replica {
         })
     }
 
-    /// Notes how a checkpoint ended.
+    /// Records the outcome of a checkpoint.
     pub(crate) fn checkpoint_ended(&self, outcome: Result<CheckpointInfo, EngineError>) {
         let mut state = self.checkpoint.lock();
         state.ended += 1;
@@ -111,7 +116,7 @@ impl Replica {
                 state.last_error = None;
             }
             Err(error) => {
-                tracing::warn!(group = %self.id, %error, "a checkpoint was not written");
+                tracing::warn!(group = %self.id, %error, "could not write a checkpoint");
                 state.last_error = Some(error.to_string());
             }
         }
@@ -125,7 +130,7 @@ impl Replica {
         (state.begun, state.ended)
     }
 
-    /// Waits for a moment until more than `ended` checkpoints have ended. Returns whether they have.
+    /// Waits briefly until more than `ended` checkpoints have ended. Returns whether they have.
     pub(crate) async fn checkpoint_after(&self, ended: u64) -> Result<bool, KvError> {
         let moved = self.checkpoint_moved.notified();
         tokio::pin!(moved);

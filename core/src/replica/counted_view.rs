@@ -1,4 +1,4 @@
-//! A view that counts the rows that are read through it: tests tell from it what a repair costs.
+//! A view that counts the rows read through it, so that tests can measure the cost of a repair.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

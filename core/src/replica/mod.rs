@@ -7,15 +7,18 @@
 //! ```
 //! Always true:
 //! * the applied mark and the changes of its entries become visible together;
-//! * the place of a payload is recorded before a row that names it is visible;
-//! * a place is forgotten a few seconds after the last row that names it is gone, because a reader may have just read that
-//!   row. It is always forgotten before a checkpoint that lacks the row: otherwise the log scan after a crash would record the
-//!   place again, and its segment would never be freed.
+//! * a payload's location is recorded before a row that references it is visible;
+//! * a location is removed a few seconds after the last row that references it, because a reader
+//!   may have just read that row. It is always removed before a checkpoint that lacks the row:
+//!   otherwise the log scan after a crash would record the location again, and its segment would
+//!   never be freed.
 //!
-//! Belongs here: whatever concerns this node's copy alone, and the trait through which it reaches the other members (`peers`).
+//! Belongs here: everything that concerns only this node's replica, and the trait through which it
+//! reaches the others (`peers`).
 //!
-//! Elsewhere: what an entry does (`state`); in which order entries come (`raft::state_machine`); when a checkpoint is due
-//! (`group::checkpoint`); which chunks and payloads this copy lacks and who fetches them (`store::repair_queue`, `repair`).
+//! Elsewhere: what an entry does (`state`); the order of entries (`raft::state_machine`); when a
+//! checkpoint is due (`group::checkpoint`); tracking and fetching missing chunks and payloads
+//! (`store::repair_queue`, `repair`).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -58,14 +61,15 @@ pub(crate) use self::apply::{CommittedEntry, EntryError, Round};
 pub(crate) use self::checkpoints::CheckpointLimits;
 pub(crate) use self::snapshot_sender::SnapshotError;
 
-/// A payload's place can be found for this long after its last row is gone: a reader looks up the row first, then the bytes.
+/// A payload's location is kept for this long after its last row is gone, because a reader looks up
+/// the row first and then the data.
 const FORGET_AFTER: Duration = Duration::from_secs(2);
 
 /// The last entry whose changes are in the rows. It is stored with them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Mark {
     pub at: Option<LogId>,
-    /// The newest membership up to there, encoded by `raft::types`. Empty: there was none.
+    /// The newest membership up to that entry, encoded by `raft::types`. Empty if none exists.
     pub membership: Bytes,
 }
 
@@ -100,7 +104,7 @@ impl Mark {
     }
 }
 
-/// See the head of this file.
+/// See the file header.
 pub(crate) struct Replica {
     pub id: GroupId,
     pub node: NodeId,
@@ -118,19 +122,20 @@ pub(crate) struct Replica {
     applied_entries: AtomicU64,
     /// Notified when `applied` moves.
     applied_more: Notify,
-    /// What no row names any more, and since when. Oldest first.
+    /// Data that is no longer referenced, and since when. Oldest first.
     to_forget: Mutex<VecDeque<(Instant, Dropped)>>,
-    /// Stages and payloads of which bytes are being written now.
+    /// Stages and payloads whose data is being written now.
     pub stage_watches: Arc<StageWatches>,
-    /// Chunks that rows name and that this node may lack.
+    /// Referenced chunks that this node may lack.
     pub repair_queue: RepairQueue,
-    /// Whether this copy has all bytes that its rows name.
+    /// Tracks whether this replica has all data that its rows reference.
     pub searches: Searches,
-    /// In group 0: whose room was dealt out lately. The groups may not have their shares yet.
+    /// In group 0: accounts with a recent quota allocation. The groups may not have their shares
+    /// yet.
     pub dealt: Mutex<BTreeSet<AccountId>>,
-    /// Notified when the time to live of a key begins.
+    /// Notified when a key's TTL starts.
     pub timer_set: Notify,
-    /// Why this copy applies nothing any more.
+    /// Why this replica has stopped applying entries.
     stop_reason: Mutex<Option<EntryError>>,
     /// Whether `stop_reason` holds one, without a lock.
     is_stopped: AtomicBool,
@@ -201,7 +206,7 @@ impl Replica {
     pub(crate) async fn applies_more_than(&self, index: u64) {
         loop {
             let mut moved = std::pin::pin!(self.applied_more.notified());
-            // From here on nothing is missed.
+            // No notification is missed after this call.
             moved.as_mut().enable();
             if self.applied() != index {
                 return;
@@ -243,7 +248,7 @@ impl Replica {
         self.applied_entries.load(Ordering::Relaxed)
     }
 
-    /// Why nothing is applied any more.
+    /// Why this replica has stopped applying entries.
     pub(crate) fn stop_reason(&self) -> Option<String> {
         match self.is_stopped.load(Ordering::Acquire) {
             true => self.stop_reason.lock().as_ref().map(ToString::to_string),
@@ -251,26 +256,27 @@ impl Replica {
         }
     }
 
-    /// Whether this copy would only stop again at the same entry.
+    /// Whether this replica would only stop again at the same entry.
     pub(crate) fn is_stopped_for_good(&self) -> bool {
         let reason = self.stop_reason.lock();
         reason.as_ref().is_some_and(|error| !error.may_pass())
     }
 
-    /// Applies nothing any more, until `repair::member` resumes it or the process starts again.
+    /// Stops applying entries until `repair::member` resumes the replica or the process restarts.
     pub(crate) fn stop(&self, error: &EntryError) {
         tracing::error!(group = %self.id, why = %error, "a group stopped on this node");
         self.stop_reason.lock().get_or_insert_with(|| error.clone());
         self.is_stopped.store(true, Ordering::Release);
     }
 
-    /// Takes back a stop: its cause was repaired.
+    /// Resumes after the cause of a stop was repaired.
     pub(crate) fn resume(&self) {
         *self.stop_reason.lock() = None;
         self.is_stopped.store(false, Ordering::Release);
     }
 
-    /// Number of a new state machine, which alone may apply from now on: an earlier one may still be about to apply an entry.
+    /// Returns the number of a new state machine, the only one that may apply from now on. An
+    /// earlier one may still be about to apply an entry.
     pub(crate) fn new_driver(&self) -> u64 {
         let mut driver = self.driver.lock();
         *driver += 1;
@@ -285,35 +291,37 @@ impl Replica {
 
     // ---- dropped bytes ----
 
-    /// Forgets places that no row has named for `FORGET_AFTER`.
+    /// Removes locations that have been unreferenced for `FORGET_AFTER`.
     pub(crate) fn forget_due(&self) -> Result<(), EngineError> {
         let due = clock::now() - FORGET_AFTER;
         self.forget_until(Some(due))
     }
 
-    /// When `forget_due` will have forgotten everything that is dropped now. `None`: it has.
+    /// When `forget_due` will have removed everything that is dropped now. `None` if it already
+    /// has.
     pub(crate) fn all_forgotten_at(&self) -> Option<Instant> {
         let queue = self.to_forget.lock();
         queue.back().map(|(at, _)| *at + FORGET_AFTER)
     }
 
-    /// Forgets all places that no row names, also those whose row somebody may have just read.
+    /// Removes all unreferenced locations, even those whose row a reader may have just read.
     pub(crate) fn forget_all(&self) -> Result<(), EngineError> {
         self.forget_until(None)
     }
 
     fn forget_until(&self, due: Option<Instant>) -> Result<(), EngineError> {
-        // An item leaves the queue only after its places are gone: a checkpoint that finds the queue empty relies on that.
+        // An item leaves the queue only after its locations are gone: a checkpoint that finds the
+        // queue empty relies on that.
         let mut queue = self.to_forget.lock();
         let due = due.unwrap_or_else(clock::now);
         while let Some((_, dropped)) = queue.front().filter(|(at, _)| *at <= due) {
             let one = std::iter::once(dropped);
             match self.store.forget(one.clone()) {
                 Ok(()) => {}
-                // Nobody can read this place any more, so its room stays taken. Checkpoints must go on all the same: without them
-                // the log grows for ever.
+                // The location is unreadable, so its space cannot be reclaimed. Checkpoints must
+                // continue anyway, or the log would grow forever.
                 Err(error) if error.is_damage() => {
-                    tracing::warn!(group = %self.id, ?dropped, %error, "its room stays taken");
+                    tracing::warn!(group = %self.id, ?dropped, %error, "cannot reclaim the space of deleted data");
                 }
                 Err(error) => return Err(error),
             }
@@ -341,11 +349,11 @@ impl Replica {
         self.installs.load(Ordering::Relaxed)
     }
 
-    /// Replaces all rows by those of a received snapshot; durable when this returns. An error ends the group on this node, so
-    /// nothing is done here that a full disk could refuse.
+    /// Replaces all rows with those of a received snapshot; durable when this returns. An error
+    /// stops the group on this node, so nothing here may fail on a full disk.
     pub(crate) async fn install(&self, received: ReceivedSnapshot) -> io::Result<()> {
         let mark = snapshot_receiver::mark_of(&received)?;
-        // Entries that openraft has truncated must not be there again, after a crash, beside the new rows.
+        // Entries that openraft has truncated must not reappear next to the new rows after a crash.
         self.store.log.sync().await.map_err(io::Error::other)?;
         let places = &self.store.places;
         places.change(received.payloads).map_err(io::Error::other)?;
@@ -358,7 +366,8 @@ impl Replica {
         self.void_skipped(before + 1..=index)
             .map_err(io::Error::other)?;
         self.growth.reset(self.store.meta_written());
-        // Stages whose frames are arriving may have ended in the new rows, and chunks that these name may be missing here.
+        // Stages whose frames are arriving may have ended in the new rows, and chunks that those
+        // rows reference may be missing here.
         self.stage_watches.mark_all_dropped();
         // First, so that a search that begins after it reads the new rows.
         self.installs.fetch_add(1, Ordering::AcqRel);
@@ -367,8 +376,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Entries that the snapshot skipped are never applied here, so nothing would ever drop their payloads. A start that finds
-    /// them in the log must not record their places.
+    /// Entries that the snapshot skipped are never applied here, so nothing would ever drop their
+    /// payloads. A start that finds them in the log must not record their locations.
     fn void_skipped(&self, skipped: RangeInclusive<u64>) -> Result<(), EngineError> {
         let (log, places) = (&self.store.log, &self.store.places);
         let state = log.log_state(self.id);

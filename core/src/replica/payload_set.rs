@@ -1,4 +1,5 @@
-//! A set of payloads that needs little memory: rows name millions of them, with indexes close to each other.
+//! A compact set of payload IDs. Rows reference millions of them, with indexes that are close
+//! together.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +50,7 @@ mod tests {
 
     /// Two entries may have had the same index, in different terms.
     #[test]
-    fn the_set_has_what_was_put_in_and_nothing_else() {
+    fn set_contains_exactly_the_inserted_ids() {
         let id = |index, term| PayloadId {
             group: GroupId(1),
             index,

@@ -1,4 +1,4 @@
-//! The other nodes, as a member of a group sees them: each answers a question in time, or does not.
+//! A replica's interface to the other nodes: requests that either get a response in time or fail.
 //!
 //! The node's transport implements `Peers`, so that groups do not depend on it.
 
@@ -13,10 +13,10 @@ use crate::env::clock::{self, Instant};
 use crate::ids::{GroupId, NodeId};
 use crate::state::cluster_version::ClusterVersion;
 
-/// A node that did not answer is asked last for this long.
+/// A node that did not respond is tried last for this long.
 const ASK_LAST_FOR: Duration = Duration::from_secs(10);
 
-/// No answer: too late, not connected, or refused. Whether the question arrived is not known.
+/// A request timed out, had no connection or was rejected. It is unknown whether it arrived.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("node {} cannot be reached: {why}", node.0)]
 pub(crate) struct PeerError {
@@ -25,14 +25,14 @@ pub(crate) struct PeerError {
 }
 
 pub(crate) trait Peers: Send + Sync + 'static {
-    /// The nodes that are known without reading any group: those that this node was founded with or joined by, and the
-    /// cluster's.
+    /// The nodes that are known without reading any group: this node's founders or seeds, and the
+    /// cluster's nodes.
     fn nodes(&self) -> Vec<NodeId>;
 
-    /// Whether entries may have what came with this cluster version.
+    /// Whether entries may use the features of this cluster version.
     fn may_write(&self, version: ClusterVersion) -> bool;
 
-    /// Asks the member of `group` on node `to`.
+    /// Sends a request to the replica of `group` on node `to`.
     fn ask(
         &self,
         to: NodeId,
@@ -42,7 +42,7 @@ pub(crate) trait Peers: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<reply::What, PeerError>>;
 }
 
-/// Of a node that is alone.
+/// The `Peers` of a standalone node.
 pub(crate) struct NoPeers;
 
 impl Peers for NoPeers {
@@ -66,7 +66,7 @@ impl Peers for NoPeers {
     }
 }
 
-/// Nodes that have not answered lately, and since when.
+/// Nodes that have not responded recently, and since when.
 #[derive(Debug, Default)]
 pub(crate) struct UnresponsivePeers(Mutex<BTreeMap<NodeId, Instant>>);
 

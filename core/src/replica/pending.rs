@@ -119,9 +119,10 @@ mod tests {
         Bytes::from_static(text.as_bytes())
     }
 
-    /// The second of two commands that are applied together finds the state as if it had come later.
+    /// The second of two commands in a round sees the same state as if it had been applied
+    /// separately.
     #[test]
-    fn an_entry_sees_what_those_before_it_changed() {
+    fn entry_sees_the_changes_of_earlier_entries() {
         let base = Rows(["a", "c", "e"].map(|key| (row(key), row("old"))).into());
         let mut pending = Pending::over(&base);
         pending.change(vec![(row("a"), None), (row("b"), Some(row("new")))]);

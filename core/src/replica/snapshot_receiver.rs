@@ -1,11 +1,13 @@
 //! Receiving a snapshot from another member, and cleaning up after it was installed.
 //!
 //! Always true:
-//! * `receive` changes no row: the files stay in a directory of their own until openraft installs them;
-//! * it keeps no list of all payloads in memory. A payload of an entry beyond this member's log gets its place as it arrives. If the
-//!   snapshot is never installed, applying that entry replaces the place, or the clean-up after a later snapshot removes it;
-//! * when `receive` returns, the files are durable here, and so are all payloads that their rows name and this copy lacks;
-//! * the directory is removed last. A start that finds it cleans up again.
+//! * `receive` changes no row: the files stay in a separate directory until openraft installs them;
+//! * it keeps no list of all payloads in memory. A payload of an entry beyond this replica's log
+//!   gets its location as it arrives. If the snapshot is never installed, applying that entry
+//!   replaces the location, or the cleanup after a later snapshot removes it;
+//! * when `receive` returns, the files are durable here, and so are all payloads that their rows
+//!   reference and this replica lacked;
+//! * the directory is removed last. A start that finds it repeats the cleanup.
 //!
 //! Elsewhere: when a snapshot is fetched and installed (`group::install`), the sending side (`snapshot_sender`).
 
@@ -28,9 +30,9 @@ use crate::ids::{ChunkId, PayloadId, StageId, VShard};
 use crate::log::{Hold, Item, OverlayLoan, Place};
 use crate::state::read::{self, Reference};
 
-/// Payloads asked for in one message.
+/// Payloads requested per message.
 const MAX_PAYLOADS_ASKED: usize = 256;
-/// Items of the table of places that are read together.
+/// Items of the location index that are read together.
 const PAGE: usize = 4096;
 
 /// The directory into which a group's snapshots are received, on the engine's disk.
@@ -40,19 +42,22 @@ pub(crate) struct SnapshotDir {
     pub dir: PathBuf,
 }
 
-/// A snapshot that is durable here, with everything that its rows name.
+/// A snapshot that is durable here, with all data that its rows reference.
 pub(crate) struct ReceivedSnapshot {
     pub prepared: ReceivedCheckpoint,
-    /// Fetched payloads of entries that this member's log reaches. Their places are recorded right before the installation: until
-    /// then openraft may truncate those entries, and forget the same places.
+    /// Fetched payloads of entries within this replica's log. Their locations are recorded just
+    /// before the installation, because until then openraft may truncate those entries and remove
+    /// the same locations.
     pub payloads: Vec<(Item, Option<Place>)>,
-    /// Until then the table of places must not be called complete past them.
+    /// Keeps the location index from being marked complete past those payloads until they are
+    /// recorded.
     pub _holds: Vec<Hold>,
-    /// Room for the new manifest.
+    /// Space for the new manifest.
     pub _loan: Option<OverlayLoan>,
 }
 
-/// Fetches a checkpoint and what it names. Durable when this returns; no row has changed yet.
+/// Fetches a checkpoint and the payloads that it references. Durable when this returns; no row has
+/// changed yet.
 pub(crate) async fn receive(
     replica: &Replica,
     source: &dyn SnapshotSource,
@@ -106,8 +111,9 @@ fn log_end(replica: &Replica) -> u64 {
     last.map_or(0, |at| at.index).max(replica.applied())
 }
 
-/// Fetches the payloads that the snapshot's rows name and this copy lacks. A payload of an entry that is not applied here counts as
-/// missing, even if the entry is in the log: openraft may truncate or purge the log, and the payload's place goes with it.
+/// Fetches the payloads that the snapshot references and this replica lacks. A payload of an entry
+/// that is not applied here counts as missing even if the entry is in the log: openraft may
+/// truncate or purge the log, which removes the payload's location.
 async fn fetch_payloads(
     replica: &Replica,
     source: &dyn SnapshotSource,
@@ -133,7 +139,7 @@ async fn fetch_payloads(
         });
         let found = source.payloads(asked.collect()).await?;
         if found.is_empty() || found.len() > names.len() {
-            let what = "payloads were asked for and others came".to_owned();
+            let what = "the leader's response has an unexpected number of payloads".to_owned();
             return Err(SnapshotError::Unexpected(what));
         }
         let mut batch = Vec::new();
@@ -142,13 +148,15 @@ async fn fetch_payloads(
                 Some(payload::What::Bytes(bytes)) => batch.push((id, bytes)),
                 Some(payload::What::Damaged(what)) => {
                     let item = Item::Payload(id);
-                    // Another member may have an undamaged copy: it is fetched when the rows are here.
+                    // Another replica may have an intact copy. It is fetched once the rows are
+                    // installed.
                     replica
                         .store
                         .damage
                         .note_missing(item, format!("{item}: at its leader: {what}"));
                 }
-                // A later entry dropped it, and nobody reads it here before that entry is applied.
+                // A later entry dropped it, and no read is served here before that entry is
+                // applied.
                 None => {}
             }
         }
@@ -167,14 +175,14 @@ async fn fetch_payloads(
         }
     }
     if log_end(replica) > end {
-        // Truncating the new entries would forget places that were recorded above.
+        // Truncating the new entries would remove locations that were recorded above.
         let what = "the log grew while the snapshot was being received".to_owned();
         return Err(SnapshotError::Unexpected(what));
     }
     Ok(())
 }
 
-/// The payloads that the rows of all vshards name.
+/// The payloads that the rows of all shards reference.
 fn named_payloads(rows: &dyn View) -> Result<PayloadSet, EngineError> {
     let mut payloads = PayloadSet::default();
     read::references_of_all_vshards(rows, &mut |named| {
@@ -185,7 +193,7 @@ fn named_payloads(rows: &dyn View) -> Result<PayloadSet, EngineError> {
     Ok(payloads)
 }
 
-/// Stages that rows name, with the number of chunks of each.
+/// Referenced stages, with the number of chunks of each.
 #[derive(Default)]
 struct NamedStages(BTreeMap<(VShard, StageId), u32>);
 
@@ -212,8 +220,8 @@ impl NamedStages {
     }
 }
 
-/// After an installation: forgets what the new rows do not name, then removes the directory into which they were received. Does
-/// nothing without that directory.
+/// After an installation, drops the data that the new rows do not reference, and then removes the
+/// receive directory. Does nothing if that directory does not exist.
 pub(crate) async fn clean_up(replica: &Replica) -> io::Result<()> {
     let SnapshotDir { disk, dir } = &replica.snapshot_dir;
     if let Err(error) = disk.list(dir) {
@@ -222,7 +230,8 @@ pub(crate) async fn clean_up(replica: &Replica) -> io::Result<()> {
             _ => Err(error),
         };
     }
-    // Before the rows are read: what was written up to there is named by these rows, or by none.
+    // Take this before reading the rows: data written up to this index is either referenced by
+    // these rows or by none.
     let upto = replica.applied();
     forget_unnamed(replica, upto).map_err(io::Error::other)?;
     let recorded = replica.store.checkpoint_places().await;
@@ -246,7 +255,7 @@ fn forget_unnamed(replica: &Replica, upto: u64) -> Result<(), EngineError> {
         Reference::FreePayload(id) => payloads.insert(id),
         named => freed.add(named),
     })?;
-    // Frames are sorted by vshard, so only the stages of one vshard are in memory at a time.
+    // Frames are sorted by shard, so only the stages of one shard are in memory at a time.
     let (mut vshard, mut stages) = (None, NamedStages::default());
     let places = &replica.store.places;
     let mut after = None;

@@ -2,19 +2,22 @@
 //!
 //! ```text
 //!   leader                                        member that lags
-//!     Install (vote, manifest) ──────────────────>  repeated until the member answers "done"
-//!     <──────────────────────── Piece, Payloads     the member asks for what it lacks, in any order
+//!     Install (vote, manifest) ──────────────────>  repeated until the member responds "done"
+//!     <──────────────────────── Piece, Payloads     the member requests missing data, in any order
 //!     PieceOf, PayloadsOf ───────────────────────>
 //! ```
-//! The member pulls, because messages get lost, duplicated and reordered: it asks again for what it lacks, and the leader keeps
-//! no record of its progress.
+//! The receiver pulls, because messages can be lost, duplicated and reordered: it repeats requests
+//! for missing data, and the leader does not track its progress.
 //!
 //! Always true:
-//! * all answers come from one checkpoint. Open handles keep its files readable while it is sent, whatever is merged or written
-//!   in the meantime, and no longer;
-//! * the log behind the checkpoint is kept while the member fetches it and for a while after, unless the disk is nearly full;
-//! * the leader gives up a member that does not answer for `MEMBER_TIMEOUT`. openraft begins again, with the newest checkpoint;
-//! * a payload that a later entry dropped need not be sent. A reader on the member waits for that later entry first.
+//! * all responses come from one checkpoint. Open handles keep its files readable exactly as long
+//!   as it is being sent, regardless of merges and writes;
+//! * the log after the checkpoint is retained during the transfer and for a while afterward, unless
+//!   the disk is nearly full;
+//! * the leader gives up on a receiver that does not respond for `MEMBER_TIMEOUT`. openraft
+//!   restarts with the newest checkpoint;
+//! * a payload that a later entry dropped need not be sent. A reader on the receiver first waits
+//!   for that later entry.
 //!
 //! Elsewhere: the member's side (`snapshot_receiver`, `group::install`).
 
@@ -38,35 +41,35 @@ use crate::log::{Item, LogError};
 use crate::store::{ReadItemError, Store};
 use crate::types::KvError;
 
-/// Bytes of a file in one message, about.
+/// Approximate file bytes per message.
 const PIECE_BYTES: usize = 256 << 10;
-/// Bytes of payloads in one message, about: the last one may exceed it.
+/// Approximate payload bytes per message. The last payload may exceed the limit.
 const PAYLOAD_BYTES: usize = 256 << 10;
-/// For the answer to one `Install`.
+/// The timeout for the response to one `Install`.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between two `Install` messages.
+/// The interval between `Install` messages.
 const INSTALL_INTERVAL: Duration = Duration::from_millis(100);
-/// A member that has not answered for this long is given up.
+/// The transfer is abandoned if the receiver does not respond for this long.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The log behind a checkpoint is kept for this long after the member that fetches it was last heard of.
+/// The log after a checkpoint is retained for this long after the last message from its receiver.
 const KEEP_LOG_FOR: Duration = Duration::from_secs(10);
 
-/// The log is kept from these entries on, until then.
+/// Maps each index from which the log is retained to the end of its retention.
 type KeptLog = Arc<Mutex<BTreeMap<u64, Instant>>>;
 
 /// Why a snapshot was not sent or not received. Nothing of it was installed; the leader offers its newest checkpoint again.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum SnapshotError {
-    /// The disk that is to take it is too full.
-    #[error("{free} bytes of room for a checkpoint of {bytes}")]
+    /// The receiver's disk is too full.
+    #[error("not enough free space for a checkpoint of {bytes} bytes: {free} bytes are free")]
     NoRoom { free: u64, bytes: u64 },
-    /// The leader does not answer.
+    /// The leader does not respond.
     #[error(transparent)]
     Peer(#[from] PeerError),
     /// The leader has dropped this checkpoint.
-    #[error("checkpoint {0} is not sent any more")]
+    #[error("checkpoint {0} is no longer available")]
     Gone(u64),
-    /// The answer does not fit the question.
+    /// The response does not match the request.
     #[error("{0}")]
     Unexpected(String),
     #[error(transparent)]
@@ -86,7 +89,7 @@ impl From<io::Error> for SnapshotError {
     }
 }
 
-/// One checkpoint of this member, as long as somebody holds it.
+/// A checkpoint of this replica, available for as long as a handle to it exists.
 pub(crate) struct OutgoingSnapshot {
     group: GroupId,
     export: Export,
@@ -131,8 +134,9 @@ impl OutgoingSnapshots {
         snapshot
     }
 
-    /// The log after this entry must stay: a member fetches the checkpoint there, or has just installed it. Without this rule
-    /// a large group under steady writes would purge the log before a snapshot arrives, and send the next one, for ever.
+    /// The log after this entry must be retained, because a replica is fetching that checkpoint or
+    /// has just installed it. Otherwise a large group under steady writes would purge the log
+    /// before a snapshot arrives, and send snapshots forever.
     pub(crate) fn keeps_log_from(&self) -> Option<u64> {
         let now = clock::now();
         let mut kept_log = self.kept_log.lock();
@@ -149,7 +153,7 @@ impl OutgoingSnapshots {
         snapshot.ok_or(SnapshotError::Gone(checkpoint))
     }
 
-    /// Answers a member that asks for a piece of a file.
+    /// Handles a request for a piece of a file.
     pub(crate) async fn piece(&self, asked: peer::Piece) -> Result<peer::PieceOf, SnapshotError> {
         let snapshot = self.find(asked.checkpoint)?;
         *snapshot.last_asked.lock() = clock::now();
@@ -157,7 +161,7 @@ impl OutgoingSnapshots {
         Ok(peer::PieceOf { bytes })
     }
 
-    /// Answers a member that asks for payloads.
+    /// Handles a request for payloads.
     pub(crate) async fn payloads(
         &self,
         asked: peer::Payloads,
@@ -211,7 +215,7 @@ impl OutgoingSnapshot {
         Ok(found)
     }
 
-    /// Holds the snapshot until nobody has asked for it for `MEMBER_TIMEOUT`.
+    /// Holds the snapshot until it has not been requested for `MEMBER_TIMEOUT`.
     pub(crate) async fn hold(self: Arc<Self>) {
         *self.last_asked.lock() = clock::now();
         loop {
@@ -233,8 +237,8 @@ impl OutgoingSnapshot {
         }
     }
 
-    /// Has `to` install it, and returns the vote that `to` then has. Ends when `to` has installed it or does not answer any
-    /// more.
+    /// Has `to` install the snapshot, and returns its resulting vote. Fails if `to` stops
+    /// responding.
     pub(crate) async fn send(
         &self,
         peers: &dyn Peers,

@@ -1,18 +1,20 @@
-//! Assigns groups to nodes. What comes first counts more:
+//! Assigns groups to nodes. The goals, by priority:
 //!
-//! 1. the copies of a group lie in as many zones as possible;
-//! 2. each node has its weight's share of all copies. It has more than that, rounded up, only if zones or too few nodes demand it;
-//! 3. as few copies move as possible.
+//! 1. a group's replicas are spread over as many zones as possible;
+//! 2. each node's share of the replicas follows its weight. It exceeds that share, rounded up, only
+//!    if zones or too few nodes require it;
+//! 3. as few replicas as possible move.
 //!
 //! ```text
 //!           the second copy in a zone costs more       a copy that moves costs       each further copy on a node costs more
 //!   group ────────────────────────────────────> zone ─────────────────────────> node ─────────────────────────> (sink)
 //! ```
-//! Each copy is a unit of a minimum-cost flow, so there is no better assignment by this order.
+//! Each replica is one unit of a minimum-cost flow, so the assignment is optimal under these
+//! priorities.
 //!
-//! Always true: assigned again, nothing moves.
+//! Always true: repeating the assignment on its own result moves nothing.
 //!
-//! Elsewhere: which nodes may hold groups, and how many copies there are (`planner`).
+//! Elsewhere: which nodes may host groups, and the replica count (`planner`).
 
 use std::collections::BTreeMap;
 
@@ -30,14 +32,14 @@ pub(super) struct Candidate {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Group {
-    /// Not more than there are candidates.
+    /// At most the number of candidates.
     pub copies: usize,
-    /// The nodes that have one.
+    /// The nodes that currently have a replica.
     pub held: Vec<u64>,
 }
 
-/// Of a node's copy number `nth`, from 0. The next copy goes where this is lowest: that is Adams' method of apportionment, which gives
-/// nobody more than his share, rounded up.
+/// The cost of a node's `nth` replica, from 0. The next replica goes where this is lowest. This is
+/// Adams' apportionment method, which gives no node more than its share, rounded up.
 fn load(nth: usize, weight: u32) -> i64 {
     ((nth as i64) << 32) / i64::from(weight.max(1))
 }
@@ -100,7 +102,7 @@ mod tests {
         (1..).zip(nodes).map(candidate).collect()
     }
 
-    /// By the order at the head of this file.
+    /// The cost under the priorities in the file header.
     fn cost(groups: &[Group], nodes: &[Candidate], assigned: &[Vec<u64>]) -> [i64; 3] {
         let mut cost = [0; 3];
         let mut loads: BTreeMap<u64, usize> = BTreeMap::new();
@@ -163,7 +165,7 @@ mod tests {
             let assigned = assign(&groups, &candidates(&nodes));
             let all: u32 = weights.iter().sum();
             let share = |weight: &u32| (27 * weight).div_ceil(all) as usize;
-            // Nobody can hold two copies of a group.
+            // No node can hold two replicas of a group.
             let is_possible = weights.iter().all(|weight| share(weight) <= 9);
             for (node, weight) in (1..).zip(&weights) {
                 let held = assigned.iter().filter(|nodes| nodes.contains(&node)).count();

@@ -1,15 +1,16 @@
-//! The shard map: which group owns which vshard, and at which epoch.
+//! The shard map: which group owns each shard, and at which epoch.
 //!
-//! The directory (group 0) holds the map. Each group also has its own vshards with their epochs, and checks them when it
-//! applies a command. So a stale map costs a retry, and never an answer from the wrong group.
+//! The directory (group 0) stores the map. Each group also stores its own shards with their epochs,
+//! and checks them when it applies a command. So a stale map costs a retry, but never yields a
+//! response from the wrong group.
 //!
-//! Always true: every vshard has exactly one owner, and that is a data group.
+//! Always true: every shard has exactly one owner, which is a data group.
 
 use std::collections::BTreeSet;
 
 use crate::ids::{BucketId, GroupId, VShard};
 
-/// The owner of a vshard.
+/// The owner of a shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Home {
     pub group: GroupId,
@@ -22,7 +23,8 @@ pub(crate) struct ShardMap {
 }
 
 impl ShardMap {
-    /// The map that a cluster begins with: vshards go to the data groups in turn, all at epoch 1.
+    /// The initial map of a cluster: shards are assigned to the data groups round-robin, all at
+    /// epoch 1.
     pub(crate) fn initial(data_groups: u16) -> ShardMap {
         assert!(data_groups > 0, "a cluster has at least one data group");
         let home = |vshard: usize| Home {
@@ -34,7 +36,8 @@ impl ShardMap {
         }
     }
 
-    /// From the directory, in the order of vshards. `None`: no valid map.
+    /// Builds the map from the directory's rows, in shard order. `None` if they are not a valid
+    /// map.
     pub(crate) fn of_homes(homes: Vec<Home>) -> Option<ShardMap> {
         let whole = homes.len() == VShard::COUNT
             && homes.iter().all(|home| home.group != GroupId::DIRECTORY);
@@ -50,13 +53,13 @@ impl ShardMap {
         (vshard, self.home(vshard))
     }
 
-    /// The groups that own vshards, ascending.
+    /// The groups that own shards, ascending.
     pub(crate) fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
         let groups: BTreeSet<GroupId> = self.homes.iter().map(|home| home.group).collect();
         groups.into_iter()
     }
 
-    /// The vshards of a group, ascending.
+    /// The shards of a group, ascending.
     pub(crate) fn of_group(&self, group: GroupId) -> impl Iterator<Item = VShard> + '_ {
         let owned = self.homes.iter().enumerate();
         owned
@@ -69,9 +72,10 @@ impl ShardMap {
 mod tests {
     use super::*;
 
-    /// A LIST asks every group once; together they must answer for all 256 vshards, each once.
+    /// A LIST queries every group once. Together they must cover each of the 256 shards exactly
+    /// once.
     #[test]
-    fn groups_share_out_all_vshards() {
+    fn every_shard_belongs_to_exactly_one_group() {
         for groups in [1, 3, 8, 64] {
             let map = ShardMap::initial(groups);
             let mut owned: Vec<u8> = (1..=groups)

@@ -1,17 +1,17 @@
-//! Minimum-cost flow: each unit goes from the source to the sink on the cheapest way that is left.
+//! Minimum-cost flow: each unit takes the cheapest remaining path from the source to the sink.
 //!
 //! ```text
-//!   a ──> b ──> sink       The second unit, from c, finds b taken. It takes the edge a -> b in reverse, which gives its cost back,
-//!   c ──> b                and the first one goes on from a by another edge.
+//!   a ──> b ──> sink       The second unit, from c, finds b taken. It takes the edge a -> b in reverse, which refunds its cost,
+//!   c ──> b                and the first one continues from a by another edge.
 //! ```
 //! Successive shortest paths: Ahuja, Magnanti and Orlin, "Network Flows", 1993, section 9.7.
 //!
 //! Always true: after each unit, no other way to send as many would cost less.
 
-/// Compared from left to right: no saving in a later number makes up for an earlier one.
+/// Compared lexicographically: no saving in a later component makes up for an earlier one.
 pub(super) type Cost = [i64; 3];
 
-/// Takes one unit.
+/// An edge with a capacity of one unit.
 struct Edge {
     from: usize,
     to: usize,
@@ -21,7 +21,7 @@ struct Edge {
 
 #[derive(Default)]
 pub(super) struct Flow {
-    /// Each is followed by its reverse, which is free when it is not.
+    /// Each edge is followed by its reverse. Exactly one of the two is free.
     edges: Vec<Edge>,
     vertices: usize,
 }
@@ -53,9 +53,9 @@ impl Flow {
         !self.edges[edge].is_free
     }
 
-    /// Sends one more unit. False: there is no way left.
+    /// Sends one more unit. Returns false if no path is left.
     pub(super) fn send(&mut self, source: usize, sink: usize) -> bool {
-        // Bellman and Ford: edges in reverse have costs below 0.
+        // Bellman-Ford, because reverse edges have negative costs.
         let mut cheapest: Vec<Option<Cost>> = vec![None; self.vertices];
         let mut last_edge = vec![0; self.vertices];
         cheapest[source] = Some(Cost::default());

@@ -1,7 +1,7 @@
 //! From a key to the group that owns it.
 //!
 //! ```text
-//!   (bucket, key) --xxh3--> vshard (256) --map--> group (1..) --registry--> this node's member, or its way to a remote group
+//!   (bucket, key) --xxh3--> vshard (256) --map--> group (1..) --registry--> this node's member, or a client for a remote group
 //! ```
 //! Elsewhere: what a group does with a command (`group`).
 

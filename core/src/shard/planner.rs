@@ -1,14 +1,17 @@
 //! Plans the placement of groups: the leader of group 0 decides from the list of nodes, and writes the result into the directory.
 //!
 //! ```text
-//!   active nodes, and where the groups lie ──assignment──> nodes of each group ── not what the row says? ── PutPlacement, epoch + 1
+//!   active nodes, and current placements ──assignment──> nodes of each group ── not what the row says? ── PutPlacement, epoch + 1
 //! ```
-//! The leader of each group then changes its members accordingly, step by step (`leader::membership`).
+//! The leader of each group then changes its members accordingly, step by step
+//! (`leader::membership`).
 //!
 //! Always true:
-//! * A group has as many copies as the cluster keeps and its nodes allow (`state::replicas`): one, three or five, and never two.
-//! * A group never gets fewer copies than it has. The place of a node that is gone stays empty until another node takes it.
-//! * A node that replaces a lost one takes its places, and nothing else moves.
+//! * A group has as many replicas as the cluster's setting and node count allow
+//!   (`state::replicas`): one, three or five, never two.
+//! * A group's replica count never decreases. The slot of a removed node stays empty until another
+//!   node takes it.
+//! * A node that replaces a lost one takes over its slots, and nothing else moves.
 //! * A plan from outdated rows changes nothing, because each epoch is written once.
 
 use minikv_proto::entry as wire;
@@ -23,7 +26,8 @@ use crate::state::answer::Answer;
 use crate::state::entry::Body;
 use crate::types::KvError;
 
-/// Whether groups may be planned on this node. One that replaces a lost node keeps its places free from the moment it has an id.
+/// Whether groups may be placed on this node. A replacement for a lost node reserves that node's
+/// slots as soon as it has an ID.
 fn may_hold(node: &row::Node) -> bool {
     match node_state(node) {
         NodeState::Active => true,
@@ -51,7 +55,8 @@ pub(crate) fn plan(known: &ClusterState) -> Vec<(GroupId, row::Placement)> {
     let possible = known.replicas.on(nodes.len());
     let copies = |placed: &row::Placement| placed.nodes.len().max(possible);
     let placed = known.placements.iter();
-    // With too few nodes for more than one copy, or for all that it has, a group stays where it is.
+    // A group stays where it is if there are too few nodes for replication or for its current
+    // replica count.
     let placed = placed.filter(|(_, placed)| (2..=nodes.len()).contains(&copies(placed)));
     let (ids, groups): (Vec<GroupId>, Vec<Group>) = placed
         .map(|(id, placed)| {
@@ -70,7 +75,7 @@ pub(crate) fn plan(known: &ClusterState) -> Vec<(GroupId, row::Placement)> {
     let mut changes = Vec::new();
     for (id, nodes) in ids.into_iter().zip(assigned) {
         let placed = &known.placements[&id];
-        // What a joining node is to hold waits until it runs.
+        // A placement that includes a joining node waits until that node is running.
         if nodes != placed.nodes && !nodes.iter().any(is_joining) {
             let epoch = placed.epoch + 1;
             changes.push((id, row::Placement { nodes, epoch }));
@@ -86,7 +91,7 @@ pub(crate) async fn update_placements(router: &Router) -> Result<(), KvError> {
     let known = ClusterState::read(&*view).map_err(unreadable)?;
     drop(view);
     for (group, placement) in plan(&known) {
-        tracing::info!(%group, nodes = ?placement.nodes, "a group gets a new placement");
+        tracing::info!(%group, nodes = ?placement.nodes, "assigning a new placement to a group");
         let body = Body::PutPlacement(wire::PutPlacement {
             group: u32::from(group.0),
             placement: Some(placement),
@@ -152,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_drains_or_is_gone_is_replaced_when_another_one_is_there() {
+    fn draining_or_removed_node_is_replaced_once_a_spare_exists() {
         for leaving in [Draining, Gone] {
             let three = [(1, Active), (2, leaving), (3, Active)];
             assert_eq!(planned(&three, &[1, 2, 3]), None);
@@ -161,9 +166,9 @@ mod tests {
         }
     }
 
-    /// The cluster keeps five copies, and its nodes come one after the other.
+    /// The cluster is set to five replicas, and its nodes join one by one.
     #[test]
-    fn a_cluster_of_five_copies_has_one_and_three_on_its_way() {
+    fn five_replica_cluster_grows_through_one_and_three() {
         let mut known = cluster(&[(1, Active)], 1, &[1]);
         known.replicas.wanted = 5;
         let mut copies = Vec::new();
@@ -192,7 +197,7 @@ mod tests {
             came.extend(new.filter(|node| !before.contains(node)));
             known.placements.insert(group, placement);
         }
-        assert_eq!(plan(known), [], "what was planned a moment ago moves again");
+        assert_eq!(plan(known), [], "planning again must move nothing");
         came
     }
 
@@ -204,9 +209,10 @@ mod tests {
         known.nodes.keys().map(load).collect()
     }
 
-    /// Nine groups, as every cluster has them. Nodes join one after the other: each gets its share, and the others get nothing.
+    /// Nine groups, the default. Nodes join one by one: each gets its share, and the others get
+    /// nothing.
     #[test]
-    fn a_new_node_gets_its_share_and_nothing_else_moves() {
+    fn new_node_gets_its_share_and_nothing_else_moves() {
         let mut known = cluster(&[1, 2, 3].map(|node| (node, Active)), 9, &[1]);
         assert_eq!(carry_out(&mut known).len(), 18);
         for new in 4..=14 {
@@ -219,9 +225,10 @@ mod tests {
         }
     }
 
-    /// It has its id before it runs. Until then the lost node's places stay free.
+    /// The replacement has its ID before it runs. Until it does, the lost node's slots stay
+    /// reserved.
     #[test]
-    fn a_node_that_replaces_a_lost_one_takes_its_places_and_nothing_else_moves() {
+    fn replacement_node_takes_the_lost_slots_and_nothing_else_moves() {
         let mut known = cluster(&[1, 2, 3, 4, 5].map(|node| (node, Active)), 9, &[1]);
         carry_out(&mut known);
         let before = known.placements.clone();
@@ -248,7 +255,7 @@ mod tests {
 
     /// Two servers on each of two machines, and one on a third.
     #[test]
-    fn two_nodes_of_one_zone_hold_no_two_copies_while_there_are_others() {
+    fn replicas_of_a_group_are_spread_over_zones() {
         let mut known = cluster(&[1, 2, 3, 4, 5].map(|node| (node, Active)), 9, &[1]);
         for (id, zone) in [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c")] {
             let zone = zone.to_owned();
@@ -285,10 +292,11 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
-        /// Whatever an operator does: a plan is good enough for the next look, half a second later. Otherwise data moves for ever.
-        /// And a group that has all its copies on active nodes never lies on others afterwards.
+        /// Whatever an operator does, the next planning round half a second later changes nothing.
+        /// Otherwise data would move forever. Given enough active nodes, every group is placed only
+        /// on those.
         #[test]
-        fn plans_come_to_rest(changes in prop::collection::vec(any_change(), 1..20)) {
+        fn plans_converge(changes in prop::collection::vec(any_change(), 1..20)) {
             let mut known = cluster(&[1, 2, 3].map(|node| (node, Active)), 9, &[1]);
             carry_out(&mut known);
             for change in changes {

@@ -1,4 +1,4 @@
-//! Finds the group of a key, and this node's way to it.
+//! Routes a key to its group, and to this node's handle for that group.
 
 use std::sync::Arc;
 
@@ -24,11 +24,11 @@ pub(crate) struct Router {
     map: RwLock<Arc<ShardMap>>,
     pub background: BackgroundWork,
     pub jobs: Jobs,
-    /// For room under a limit.
+    /// Writes that wait for a quota share.
     pub waiting: WaitingWrites,
 }
 
-/// Counts work that goes on after its request was answered. An orderly stop waits for it.
+/// Counts work that continues after its response was sent. A clean shutdown waits for it.
 #[derive(Default)]
 pub(crate) struct BackgroundWork {
     count: Mutex<usize>,
@@ -67,7 +67,7 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    /// The target of a command that was planned with these facts of the bucket.
+    /// The target of a command that was planned with this bucket state.
     pub(crate) fn target(&self, bucket: &Bucket, key: &Bytes) -> wire::Target {
         wire::Target {
             bucket: bucket.id.0,
@@ -112,14 +112,14 @@ impl Router {
         self.groups.get(GroupId::DIRECTORY)
     }
 
-    /// All groups that hold vshards. Fails if one of them cannot be reached from this node.
+    /// All groups that own shards. Fails if one of them cannot be reached from this node.
     pub(crate) fn data_groups(&self) -> Result<Vec<Arc<Group>>, KvError> {
         let map = self.map();
         map.groups().map(|group| self.groups.get(group)).collect()
     }
 
-    /// Takes the map that the cluster began with, once the number of its data groups is known; `None` before. (Vshards do
-    /// not move yet.)
+    /// Loads the cluster's initial map once the number of data groups is known; returns `None`
+    /// before that. (Shards do not move.)
     pub(crate) fn load_initial_map(&self) -> Option<()> {
         let data_groups = self.cluster_cache.with(|known| known.data_groups);
         if data_groups == 0 {
@@ -129,7 +129,7 @@ impl Router {
         Some(())
     }
 
-    /// Reads the map from the directory, after a group answered that ours is old.
+    /// Reads the map from the directory, after a group has reported that ours is stale.
     pub(crate) async fn reload_map(&self) -> Result<(), KvError> {
         let homes = self.directory()?.query(read::vshard_homes).await?;
         let homes = homes.iter().map(|home| {
@@ -141,7 +141,7 @@ impl Router {
         });
         let homes: Option<Vec<Home>> = homes.collect();
         let map = homes.and_then(ShardMap::of_homes);
-        let map = map.ok_or_else(|| KvError::Damaged("the map of vshards".to_owned()))?;
+        let map = map.ok_or_else(|| KvError::Damaged("the shard map".to_owned()))?;
         *self.map.write() = Arc::new(map);
         Ok(())
     }

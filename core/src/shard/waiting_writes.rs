@@ -1,7 +1,7 @@
-//! Writes of this node that wait for room under a limit. One of them deals for all, so that they do not take the room from each
-//! other again and again.
+//! Queues this node's writes that wait for a quota share. One of them runs the quota allocation for
+//! all, so that they do not keep taking shares from each other.
 //!
-//! Elsewhere: how room is found (`directory::deals`).
+//! Elsewhere: the quota allocation (`directory::deals`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use crate::ids::GroupId;
 use crate::types::{AccountId, KvError, Room};
 
-/// The group of a write, and what it takes.
+/// A write's group, and the quota that it needs.
 pub(crate) type Waiting = (GroupId, Room);
 
-/// Whether there is room for it.
+/// Whether the write fits in the quota.
 type Answer = Result<bool, KvError>;
 
 #[derive(Default)]
@@ -26,12 +26,12 @@ pub(crate) struct WaitingWrites {
 #[derive(Default)]
 struct Queue {
     writes: Mutex<Vec<(Waiting, oneshot::Sender<Answer>)>>,
-    /// Held by the write that deals.
+    /// Held by the write that runs the allocation.
     dealing: tokio::sync::Mutex<()>,
 }
 
 impl WaitingWrites {
-    /// Whether a write of this node ever lacked room there.
+    /// Whether a write of this node has ever had to wait for this account's quota.
     pub(crate) fn knows(&self, account: AccountId) -> bool {
         self.accounts.lock().contains_key(&account)
     }
@@ -40,7 +40,7 @@ impl WaitingWrites {
         self.accounts.lock().entry(account).or_default().clone()
     }
 
-    /// Does this while no write of this node deals.
+    /// Runs `work` while no write of this node runs an allocation.
     pub(crate) async fn alone<T>(&self, account: AccountId, work: impl Future<Output = T>) -> T {
         let queue = self.queue(account);
         let done = {
@@ -48,14 +48,15 @@ impl WaitingWrites {
             work.await
         };
         let mut accounts = self.accounts.lock();
-        // Only the map and this call have it: no write has lacked room.
+        // Only the map and this call hold the queue, so no write has had to wait.
         if Arc::strong_count(&queue) == 2 {
             accounts.remove(&account);
         }
         done
     }
 
-    /// Waits until `find_room` has answered for this write, in a call for this one or another. It gets all writes that wait.
+    /// Waits until a call of `find_room`, by this write or another, has decided this write.
+    /// `find_room` receives all waiting writes.
     pub(crate) async fn wait<Found>(
         &self,
         account: AccountId,
@@ -72,17 +73,17 @@ impl WaitingWrites {
             let _dealing = queue.dealing.lock().await;
             match heard.try_recv() {
                 Ok(answer) => return answer,
-                // The request that dealt for this one ended before the answer.
+                // The request that ran the allocation for this one was canceled.
                 Err(TryRecvError::Closed) => continue,
                 Err(TryRecvError::Empty) => {}
             }
             let mut writes = std::mem::take(&mut *queue.writes.lock());
-            // A request that has ended must not take the room from the others.
+            // A canceled request must not take quota from the others.
             writes.retain(|(_, answer)| !answer.is_closed());
             let (waiting, answers): (Vec<_>, Vec<_>) = writes.into_iter().unzip();
             let found = find_room(waiting).await;
             for (at, answer) in answers.into_iter().enumerate() {
-                // Whoever does not wait any more needs no answer.
+                // The receiver may have stopped waiting.
                 let _ = answer.send(match &found {
                     Ok(has_room) => Ok(has_room.get(at).copied().unwrap_or(false)),
                     Err(error) => Err(error.clone()),
@@ -104,14 +105,15 @@ mod tests {
     use crate::env::sim::run;
     use crate::ids::BucketId;
 
-    /// A client that hung up while it waited for the last room must not make another one fail.
+    /// A client that disconnects while waiting for the last of the quota must not make another one
+    /// fail.
     #[test]
-    fn requests_that_have_ended_take_no_room_from_others() {
+    fn canceled_requests_take_no_quota_from_others() {
         run(1, async {
             let (writes, account) = (WaitingWrites::default(), AccountId::Bucket(BucketId(1)));
             let find = |waiting: Vec<Waiting>| async move {
                 clock::sleep(Duration::from_secs(1)).await;
-                // There is room for one.
+                // The quota allows one write.
                 Ok::<Vec<bool>, KvError>((0..waiting.len()).map(|at| at == 0).collect())
             };
             let wait = |group| writes.wait(account, (GroupId(group), Room::default()), find);

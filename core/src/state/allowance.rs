@@ -1,23 +1,26 @@
-//! Room under a limit, dealt out to the groups.
+//! Quota shares: the remaining quota, divided among the groups.
 //!
-//! Groups always count usage. For a limited bucket or tenant, each group also holds a share of what is left, and a write takes
-//! from the share of its group in its own entry. When a share does not hold a write, or the limit changes, the room is dealt out
-//! anew, in a new *epoch*:
+//! Groups always count usage. For a bucket or tenant with a quota, each group also holds a share of
+//! the remainder, and a write draws on its group's share within its own entry. When a share is too
+//! small for a write, or the quota changes, a new quota allocation starts a new *epoch*:
 //!
 //! ```text
-//!   SetLimited(epoch)  every data group   takes nothing more, and answers what it uses
+//!   SetLimited(epoch)  every data group   stops drawing, and reports its usage
 //!   Deal(epoch)        group 0            limit and shares; the first one of an epoch wins
-//!   Credit(epoch)      every data group   takes from its share
+//!   Credit(epoch)      every data group   draws on its new share
 //! ```
 //! Always true:
-//! * What versions and uploads use is never above the limit that was in force when they were written. Only delete markers that
-//!   hide an object go above it: at most one for each object.
-//! * Between SetLimited and Credit nothing is taken, and what deletes free waits for the next deal. Otherwise it would count twice: a
-//!   repeated SetLimited answers a usage without it.
-//! * If more is in use than the limit allows, nothing is dealt out, and deletes pay the debt first.
-//! * Who drives a deal may stop at any point, and others may drive one at the same time. Messages may be lost, late or doubled.
+//! * The usage of versions and uploads never exceeds the quota that applied when they were written.
+//!   Only delete markers that hide an object may exceed it, at most one per object.
+//! * Between SetLimited and Credit nothing is drawn, and quota freed by deletes waits for the next
+//!   allocation. Otherwise it would count twice, because a repeated SetLimited reports the reduced
+//!   usage.
+//! * If usage exceeds the quota, no shares are allocated, and deletes pay off the excess first.
+//! * The node that drives an allocation may stop at any point, and several may drive one at once.
+//!   Messages may be lost, delayed or duplicated.
 //!
-//! Elsewhere: who gets how much (`deal`), what a write takes (`usage`), who drives a deal (`directory::deals`).
+//! Elsewhere: share sizes (`deal`), a write's cost (`usage`), driving an allocation
+//! (`directory::deals`).
 
 use minikv_proto::{entry as wire, row};
 
@@ -29,8 +32,8 @@ use crate::types::content::{Malformed, group_of};
 use crate::types::{AccountId, Refusal, Room};
 
 impl Applying<'_> {
-    /// From now on this group takes nothing for the account until its share comes. Answers what it uses now. `StaleEpoch`: the
-    /// group is in a later epoch, or already has its share of this one.
+    /// Stops drawing on the account until its share arrives, and returns the current usage.
+    /// `StaleEpoch`: the group is in a later epoch, or already has its share of this one.
     pub fn set_limited(&mut self, set: &wire::SetLimited) -> Result<Done, Stop> {
         self.with_account(set.account.as_ref(), |account, usage| {
             if set.epoch < account.epoch || (set.epoch == account.epoch && account.open) {
@@ -46,7 +49,7 @@ impl Applying<'_> {
         })
     }
 
-    /// In group 0: notes the limit and the shares. `StaleEpoch`: another deal was first.
+    /// In group 0: records the quota and the shares. `StaleEpoch`: another allocation came first.
     pub fn deal(&mut self, deal: &wire::Deal) -> Result<Done, Stop> {
         let account = AccountId::of_wire(deal.account.as_ref())?;
         match account {
@@ -113,7 +116,7 @@ impl Applying<'_> {
     }
 }
 
-/// No deal gives out more than there is, whoever planned it.
+/// Checks that the shares do not exceed the remaining quota, regardless of who planned them.
 fn check_shares(deal: &wire::Deal) -> Result<(), Stop> {
     let mut sum = (u128::from(deal.used_bytes), u128::from(deal.used_objects));
     let mut last = 0;
@@ -135,7 +138,8 @@ fn check_shares(deal: &wire::Deal) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Takes what an entry needs from the account, or gives back what it frees. `must_fit`: it may not be refused any more.
+/// Charges an entry's usage to the account, or credits the amount that it frees. With `must_fit`,
+/// the entry can no longer be rejected.
 pub(super) fn take(
     account: &mut row::Account,
     delta: &Delta,
@@ -143,7 +147,8 @@ pub(super) fn take(
     must_fit: bool,
 ) -> Result<(), Stop> {
     let (bytes, objects) = delta.takes();
-    // A delete marker that hides an object needs no room, otherwise a full bucket could not be emptied.
+    // A delete marker that hides an object needs no quota. Otherwise a full bucket could not be
+    // emptied.
     let needs = (bytes, objects - delta.hiding_markers);
     if !must_fit {
         let lacks = |limited: bool, left: i64, needs: i64| {

@@ -1,8 +1,9 @@
-//! The answers of apply.
+//! The results of applying an entry.
 //!
 //! Always true:
-//! * `Done` and `Refused` are final: a session keeps them, and a second delivery gets the same answer.
-//! * `TryAgain` changed nothing at all: it ended no stage, and no session keeps it.
+//! * `Done` and `Refused` are final: the session stores them, and a second delivery gets the same
+//!   result.
+//! * `TryAgain` changed nothing at all: it ended no stage, and no session stores it.
 
 use std::fmt;
 
@@ -38,9 +39,9 @@ pub enum Done {
     Session(u64),
     /// The bucket after the change.
     Bucket(Bucket),
-    /// A step of longer work is done. True: more is left.
+    /// One step of a longer operation is done. True if more remains.
     More(bool),
-    /// What the record of a transaction says now.
+    /// The current state of a transaction's record.
     Txn(TxnState),
     /// One for each write, in order. `None`: a delete that made no delete marker.
     Transacted(Vec<Option<Written>>),
@@ -57,32 +58,33 @@ pub struct Completed {
     pub size: u64,
 }
 
-/// What stood in the way. Once it is gone, the command may be planned anew and proposed again.
+/// Why a command is retryable. Once the cause is resolved, the command may be planned and proposed
+/// again.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TryAgain {
     /// Too few of the present members hold the chunks. Send the missing copies, then claim again.
     StalePlacement,
-    /// Planned with older facts of the bucket than the group has; their epoch.
+    /// Planned with an older bucket state than the group has. Holds the group's epoch.
     StaleEpoch(u64),
-    /// Planned with newer facts than the group has. Push them first.
+    /// Planned with a newer bucket state than the group has. Push it first.
     FactsBehind(BucketId),
-    /// The group's allowance does not hold what the entry would take. The room must be dealt out anew first.
+    /// The group's quota share is too small for the entry. A new quota allocation must come first.
     NeedsAllowance(AccountId, Room),
     /// This transaction holds the key or bucket.
     Blocked(TxnRef),
-    /// The vshard is not here, or at another epoch: that epoch, or 0.
+    /// The shard is not in this group (0), or is at the given other epoch.
     Moved(u64),
     /// The session is unknown or the sequence closed. An earlier delivery may have been applied.
     SessionGone,
     /// A part came after Complete was planned.
     PartsChanged,
-    /// The source of a copy is another version by now.
+    /// The source of a copy now has a different version.
     SourceChanged,
-    /// Too early: something else must be over first.
+    /// Another operation must finish first.
     NotYet,
 }
 
-/// For error messages about an answer that the caller cannot use.
+/// For error messages about a result that the caller cannot use.
 impl fmt::Display for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -257,7 +259,7 @@ fn refusal_to_wire(refusal: &Refusal) -> wire::Refused {
         Refusal::NoSuchTenant => Why::NoSuchTenant(nothing),
         Refusal::NoLock => Why::NoLock(nothing),
         Refusal::LockNeedsVersions => Why::LockNeedsVersions(nothing),
-        // Decided before a command is proposed, so no entry is answered with it.
+        // Decided before a command is proposed, so it is never the result of an entry.
         Refusal::Forbidden => Why::Unsupported(refusal.to_string()),
         Refusal::Unsupported(what) => Why::Unsupported(what.clone()),
     };

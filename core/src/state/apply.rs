@@ -1,14 +1,17 @@
 //! Applies a committed entry: a pure function of the state and the entry. This file lists the kinds of entries.
 //!
 //! ```text
-//!   session: applied before?  -->  rules of its kind  -->  usage booked, changes noted  -->  answer kept for the session
+//!   session: applied before?  -->  rules of its kind  -->  usage booked, changes noted  -->  result stored in the session
 //! ```
 //! Always true:
-//! * The same state and the same entry give the same changes and the same answer, byte for byte, on every member.
-//! * A `TryAgain` changes nothing at all. A refusal changes only its session and the stage that it claimed.
-//! * An entry takes at most `MAX_OPERATIONS` engine operations. Longer work goes on in further entries.
+//! * The same state and the same entry give the same changes and the same result, byte for byte, on
+//!   every replica.
+//! * A `TryAgain` changes nothing at all. A rejection changes only its session and the stage that
+//!   it claimed.
+//! * An entry takes at most `MAX_OPERATIONS` engine operations. Longer work continues in further
+//!   entries.
 //!
-//! Elsewhere: what rules work with (`applying`), the rows they read and write (`ledger`).
+//! Elsewhere: the context that rules run in (`applying`), the rows they read and write (`ledger`).
 
 use bytes::Bytes;
 
@@ -22,7 +25,7 @@ use crate::types::content::ChunkRun;
 
 pub const MAX_OPERATIONS: u32 = 1000;
 
-/// Where the entry lies in the log of its group. The incarnation of the group is a row of the state.
+/// The entry's position in its group's log. The group's incarnation is a row of the state.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupContext {
     pub id: GroupId,
@@ -34,11 +37,11 @@ pub struct GroupContext {
 pub struct Applied {
     /// Key and new row, ascending by key. `None` deletes the row.
     pub changes: Vec<(Bytes, Option<Bytes>)>,
-    /// For whoever proposed the entry.
+    /// The result for the proposer.
     pub answer: Answer,
     /// Bytes that no row refers to any more. This node may drop them once the changes are in the engine.
     pub dropped: Vec<Dropped>,
-    /// Chunks that rows refer to from now on. This node looks for its copies and fetches missing ones.
+    /// Newly referenced chunks. This node checks its copies and fetches missing ones.
     pub claimed: Vec<ChunkRun>,
     /// Added (mod 2^128) to the digest of the state.
     pub digest: u128,
@@ -49,7 +52,7 @@ pub struct Applied {
 /// Bytes that no row refers to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Dropped {
-    /// The payload of an entry: of this one, if it was refused, or of an earlier one.
+    /// The payload of an earlier entry, or of this one if it was rejected.
     Payload(PayloadId),
     /// A released run of chunks.
     Chunks(ChunkRun),
@@ -80,7 +83,7 @@ pub fn apply(view: &dyn View, group: &GroupContext, entry: &Entry) -> Result<App
             Ok(applying.finish(Answer::TryAgain(again)))
         }
         Err(Stop::Engine(error)) => Err(error.into()),
-        // `run` answers refusals of the rules itself. This one comes from its clean-up.
+        // `run` handles rejections by the rules itself. This one comes from its cleanup.
         Err(Stop::Refused(refusal)) => {
             applying.undo();
             Ok(applying.finish(Answer::Refused(refusal)))
@@ -169,7 +172,7 @@ fn apply_rules(applying: &mut Applying, body: &Body) -> Result<Done, Stop> {
         Body::Deal(deal) => applying.deal(deal),
         Body::Credit(credit) => applying.credit(credit),
 
-        // Every command checks the epoch of its vshard. Moving one is not built yet.
+        // Every command checks the epoch of its shard. Moving a shard is not implemented.
         Body::FreezeVshard(_) | Body::AdoptVshard(_) | Body::DropVshard(_) => {
             Err(unsupported("moving a vshard"))
         }
@@ -189,7 +192,7 @@ fn apply_rules(applying: &mut Applying, body: &Body) -> Result<Done, Stop> {
     }
 }
 
-/// A refused claim is final, so its stage ends in the same entry.
+/// A rejected claim is final, so its stage ends in the same entry.
 fn end_refused_stages(applying: &mut Applying, body: &Body) -> Result<(), Stop> {
     match body {
         Body::Put(put) => applying.end_refused_stage(put.target.as_ref(), put.content.as_ref()),

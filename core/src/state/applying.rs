@@ -1,8 +1,8 @@
-//! One entry while it is applied: what the rules of all kinds of entries work with.
+//! The context of one entry while it is applied, shared by the rules for all kinds of entries.
 //!
 //! Always true:
 //! * A rule that stops has changed nothing: `undo` drops its changes before anything else happens.
-//! * Every sequence that it gives out is higher than all earlier ones of the vshard.
+//! * Every sequence number that it assigns is higher than all earlier ones of the shard.
 
 use bytes::Bytes;
 use minikv_proto::entry as wire;
@@ -50,29 +50,29 @@ impl From<TryAgain> for Stop {
     }
 }
 
-/// An entry that makes no sense is refused. (A row that makes no sense is damage, see `of_row`.)
+/// A malformed entry is rejected. (A malformed row is damage; see `of_row`.)
 impl From<Malformed> for Stop {
     fn from(malformed: Malformed) -> Stop {
         Stop::Refused(Refusal::Unsupported(malformed.to_string()))
     }
 }
 
-/// A refusal that says what this build does not do.
+/// A rejection that describes something that this build does not support.
 ///
-/// Sessions keep the text in a row, and all members must have the same rows. So never change the text of a refusal: during an
-/// upgrade, members of two versions would differ.
+/// Sessions store the text in a row, and all replicas must have the same rows. So never change the
+/// text of a rejection: during an upgrade, replicas of two versions would diverge.
 pub(super) fn unsupported(what: &str) -> Stop {
     Stop::Refused(Refusal::Unsupported(what.to_owned()))
 }
 
-/// A key in a vshard of this group, in a bucket whose facts allow writing.
+/// A key in a shard of this group, in a bucket whose state allows writing.
 #[derive(Clone, Debug)]
 pub(super) struct Place {
     pub vshard: VShard,
     pub bucket: BucketId,
     pub key: Bytes,
     pub versioning: row::Versioning,
-    /// Where versions may be locked.
+    /// Set if the bucket has object lock enabled.
     pub lock: Option<PlaceLock>,
     /// Who requested the write, for the change feed.
     pub origin: Bytes,
@@ -80,7 +80,7 @@ pub(super) struct Place {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PlaceLock {
-    /// What new versions get that ask for none.
+    /// The default retention for new versions that specify none.
     pub retention: Option<row::DefaultRetention>,
 }
 
@@ -173,7 +173,7 @@ impl<'a> Applying<'a> {
         }
     }
 
-    // ---- ids that this entry gives out ----
+    // ---- IDs that this entry assigns ----
 
     pub fn payload(&self) -> PayloadId {
         PayloadId {
@@ -203,10 +203,10 @@ impl<'a> Applying<'a> {
 
     pub fn upload_name(&mut self) -> Result<keys::UploadName, Stop> {
         let id = UploadId::seal(self.stage_id()?);
-        Ok(id.open().expect("an id that was just made"))
+        Ok(id.open().expect("a freshly sealed ID can be opened"))
     }
 
-    /// The next version's position among all writes of a vshard.
+    /// The next version's position among all writes of a shard.
     pub fn next_seq(&mut self, vshard: VShard) -> Result<u64, Stop> {
         let key = keys::vshard(vshard);
         let row: row::Vshard = self
@@ -240,7 +240,7 @@ impl<'a> Applying<'a> {
 
     // ---- targets ----
 
-    /// The vshard of a target, if this group owns it at the epoch that the command was planned with.
+    /// The shard of a target, if this group owns it at the epoch that the command was planned with.
     pub fn locate(&mut self, target: &wire::Target) -> Result<VShard, Stop> {
         let vshard = VShard::of(BucketId(target.bucket), &target.key);
         let row: Option<row::Vshard> = self.ledger.row(&keys::vshard(vshard))?;
@@ -274,7 +274,8 @@ impl<'a> Applying<'a> {
         })
     }
 
-    /// The facts of a bucket, if the command was planned with the same ones and no transaction is deleting the bucket.
+    /// The bucket state, if the command was planned with the same state and no transaction is
+    /// deleting the bucket.
     pub fn facts(&mut self, bucket: BucketId, epoch: u64) -> Result<row::Facts, Stop> {
         let row = self.bucket(bucket)?;
         let Some(facts) = row.and_then(|row| row.facts) else {
@@ -319,14 +320,14 @@ impl<'a> Applying<'a> {
         Ok(self.loaded(id)?.row.as_ref())
     }
 
-    /// For a change, which `write_buckets` writes.
+    /// Returns the row for modification. `write_buckets` writes it.
     pub fn bucket_mut(&mut self, id: BucketId) -> Result<Option<&mut row::Bucket>, EngineError> {
         let loaded = self.loaded(id)?;
         loaded.changed = true;
         Ok(loaded.row.as_mut())
     }
 
-    /// For a change. Makes the row if there is none.
+    /// Returns the row for modification, creating it if it is missing.
     pub fn bucket_or_new(&mut self, id: BucketId) -> Result<&mut row::Bucket, EngineError> {
         let loaded = self.loaded(id)?;
         loaded.changed = true;
@@ -342,7 +343,8 @@ impl<'a> Applying<'a> {
         Ok(())
     }
 
-    /// The row of a key, for a write: a transaction's intent stops it. A key without a row has one without a version.
+    /// A key's row, for a write. Fails if a transaction's intent is on it. A missing row reads as
+    /// one without a version.
     pub fn current(&mut self, place: &Place) -> Result<row::Current, Stop> {
         let current = self.current_row(place)?;
         let holder = intent_of(place, &current)?;
@@ -353,7 +355,7 @@ impl<'a> Applying<'a> {
         }
     }
 
-    /// The row of a key, with an intent or without.
+    /// A key's row, regardless of any intent.
     pub fn current_row(&mut self, place: &Place) -> Result<row::Current, Stop> {
         Ok(self.ledger.row(&place.current())?.unwrap_or_default())
     }
@@ -387,7 +389,7 @@ pub(super) fn intent_of(
     txn.map(Some).map_err(|m| damaged(&place.current(), m.0))
 }
 
-/// A version, as its writer is answered.
+/// Describes a version for the response to its writer.
 pub(super) fn written(place: &Place, version: &row::Version) -> Written {
     Written {
         id: VersionId::seal(place.vshard, version.seq),

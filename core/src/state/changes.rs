@@ -1,22 +1,25 @@
-//! The feed: what happened to the keys of a group, one row for each change, in the order in which readers could see it.
+//! The change feed: one row per change to a group's keys, in the order in which the changes became
+//! visible.
 //!
 //! ```text
-//!   vshard   changes are kept           read by every write anyway: without a feed a write looks at nothing more
-//!   feed     whole from 520, newest 700
+//!   vshard   changes are kept           read by every write anyway: without a feed a write reads nothing extra
+//!   feed     complete from 520, newest 700
 //!   change   520 521 523 523' 530 ... 700     by index of the entry, and by number within it
 //! ```
-//! Always true, from the entry that switches the feed on:
-//! * an entry that writes, removes, tags or locks a version adds a row for each; nothing else does;
-//! * a row lies under the index of the entry that made the change visible. The sequence of a version may be much older: a transaction
-//!   takes it when it prepares;
-//! * what a change found (`before`) is what the change before it left (`after`). So a reader can prove that it missed nothing;
-//! * the revisions of a key grow, also when it is deleted and written again;
-//! * the oldest rows go first, so those from `whole_from` on have no hole.
+//! Always true, from the entry that enables the feed:
+//! * an entry that writes, removes, tags or locks versions adds a row for each; nothing else does;
+//! * a row is keyed by the index of the entry that made the change visible. The version's sequence
+//!   number may be much older, because a transaction takes it when it prepares;
+//! * a change's `before` equals the previous change's `after`, so a reader can prove that it missed
+//!   nothing;
+//! * a key's revisions increase, even when it is deleted and written again;
+//! * the oldest rows are trimmed first, so those from `whole_from` on have no gaps.
 //!
-//! A vshard cannot move yet. If it moves, the group that takes it must have a feed before (and say so in the vshard's row), and a reader
-//! must have read the old group up to the entry that froze the vshard before it reads the first change of the new one.
+//! Shards cannot move. A move would require the new group to have a feed first (and to record that
+//! in the shard's row), and a reader to read the old group up to the entry that froze the shard
+//! before reading the first change in the new one.
 //!
-//! Elsewhere: reading (`read::changes`), whoever asks for it (`kv::changes`).
+//! Elsewhere: reading (`read::changes`), the client API (`kv::changes`).
 
 use minikv_proto::{entry as wire, row};
 use row::{ChangeCause, ChangeKind, Uncovered};
@@ -29,15 +32,16 @@ use super::ledger::{damaged, decode};
 use crate::ids::{GroupId, VShard};
 use crate::types::content::Malformed;
 
-/// So many rows above the limit are deleted together.
+/// Rows are trimmed once this many exceed the limit.
 const TRIMMED_TOGETHER: u64 = 64;
-/// An entry that has come to so many engine operations deletes no more of them. The rest is for its session.
+/// An entry stops trimming at this many engine operations. The rest of its budget is for its
+/// session.
 const OPERATIONS_PER_ENTRY: u32 = 900;
 
-/// What an entry has done to keys so far.
+/// The changes that an entry has made to keys so far.
 pub(super) struct NewChanges {
     cause: ChangeCause,
-    /// Whether they are kept. `None`: nobody has looked yet.
+    /// Whether the feed is enabled. `None`: not checked yet.
     are_kept: Option<bool>,
     rows: Vec<row::Change>,
 }
@@ -61,7 +65,7 @@ impl NewChanges {
 }
 
 impl Applying<'_> {
-    /// Switches the feed on, or changes its settings.
+    /// Enables the feed, or changes its settings.
     pub fn keep_changes(&mut self, keep: &wire::KeepChanges) -> Result<Done, Stop> {
         if keep.limit == 0 {
             return Err(Malformed("a feed that keeps nothing").into());
@@ -88,8 +92,8 @@ impl Applying<'_> {
         Ok(Done::Nothing)
     }
 
-    /// From now on writes find that their changes are kept. Returns the entry from which on the feed has all of them: a group without
-    /// vshards has had none.
+    /// Flags every shard, so that writes record their changes. Returns the index from which the
+    /// feed is complete: 0 for a group without shards, which has had no changes.
     fn flag_vshards(&mut self) -> Result<u64, Stop> {
         let vshards = self.ledger.scan(&keys::vshards(), 256)?;
         let whole_from = match vshards.is_empty() {
@@ -116,7 +120,7 @@ impl Applying<'_> {
         Ok(are_kept)
     }
 
-    /// `written` becomes the newest version, in place of `before`.
+    /// Records that `written` replaces `before` as the newest version.
     pub fn note_written(
         &mut self,
         place: &Place,
@@ -142,7 +146,7 @@ impl Applying<'_> {
         Ok(())
     }
 
-    /// A version got other tags or another lock.
+    /// Records that a version's tags or lock changed.
     pub fn note_altered(
         &mut self,
         place: &Place,
@@ -163,7 +167,8 @@ impl Applying<'_> {
         Ok(())
     }
 
-    /// `gone` was removed for good. The newest version was `before`, and is `after` now.
+    /// Records that `gone` was removed permanently. The newest version was `before`, and is now
+    /// `after`.
     pub fn note_removed(
         &mut self,
         place: &Place,
@@ -214,7 +219,7 @@ impl Applying<'_> {
         }
     }
 
-    /// Adds what this entry did to the feed, and deletes old rows.
+    /// Adds this entry's changes to the feed, and deletes old rows.
     pub fn write_changes(&mut self) -> Result<(), Stop> {
         if self.changes.rows.is_empty() {
             return Ok(());
@@ -223,7 +228,7 @@ impl Applying<'_> {
         let mut feed: row::Feed = self
             .ledger
             .row(&key)?
-            .ok_or_else(|| damaged(&key, "changes are kept, and their feed is not there"))?;
+            .ok_or_else(|| damaged(&key, "the change feed is enabled, but its row is missing"))?;
         let mut changes = std::mem::take(&mut self.changes.rows);
         if !feed.records_uncovered {
             // Members that run an older build do not write the field, and all members must have the same rows.
@@ -252,9 +257,9 @@ impl Applying<'_> {
             return Ok(());
         }
         let operations = OPERATIONS_PER_ENTRY.saturating_sub(self.ledger.operations());
-        // To find one and to delete it.
+        // Each row takes two operations: one to find it and one to delete it.
         let most = above.min(u64::from(operations) / 2);
-        // Of the entry before `whole_from`, some rows may be left.
+        // Some rows of the entry before `whole_from` may remain.
         let mut oldest = keys::changes_from(feed.whole_from.saturating_sub(1), 0);
         oldest.to = keys::change(self.group.index, 0);
         for (key, row) in self.ledger.scan(&oldest, most as usize)? {
@@ -268,14 +273,14 @@ impl Applying<'_> {
     }
 }
 
-/// 0: there is none.
+/// Returns 0 for no version.
 fn seq_of(version: Option<&row::Version>) -> u64 {
     version.map_or(0, |version| version.seq)
 }
 
 #[cfg(feature = "planted")]
 impl Applying<'_> {
-    /// The planted bug: the entry that gave out the sequence of a change.
+    /// For the planted bug: the entry that assigned the change's sequence number.
     fn index_of(&mut self, change: &row::Change) -> Result<u64, Stop> {
         let vshard = VShard::of(crate::ids::BucketId(change.bucket), &change.key);
         let row: Option<row::Vshard> = self.ledger.row(&keys::vshard(vshard))?;

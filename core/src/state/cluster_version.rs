@@ -1,8 +1,8 @@
 //! The cluster version: which kinds and fields of entries all nodes of a cluster can read.
 //!
-//! An entry of a kind that a member does not know stops it, and a field that it does not know makes its rows differ from those of the
-//! others. So a newer kind or field is written only once group 0 has committed a version that has it. Every node has then noted on
-//! its disk that no older build may use it (`node::cluster::upgrade`).
+//! An unknown kind of entry stops a replica, and an unknown field makes its rows diverge. So a new
+//! kind or field is written only after group 0 has committed a version that includes it. By then,
+//! every node has recorded on its disk that no older build may use it (`node::cluster::upgrade`).
 //!
 //! ```text
 //!   version 1   everything that was written before there was a cluster version
@@ -13,7 +13,8 @@
 //!   version 6   changes record what the removal of a version uncovers (`KeepChanges.record_uncovered`)
 //!   version 7   changes record who requested them (`Target.origin`); gateway settings that an older build would ignore
 //! ```
-//! To add a kind or a field: raise `NEWEST`, name its version in `needed_by`, and ask `ClusterCache::may_write` before using it.
+//! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
+//! `ClusterCache::may_write` before using it.
 //!
 //! Always true: the version of a cluster only rises, and never above what its nodes can read.
 
@@ -24,12 +25,12 @@ use super::ledger::decode;
 use super::{identity, keys, read, timer};
 use crate::engine::{EngineError, View};
 
-/// See the head of this file.
+/// See the file header.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ClusterVersion(pub u32);
 
 impl ClusterVersion {
-    /// Of a cluster that has no version row.
+    /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest one that this build reads.
     pub const NEWEST: ClusterVersion = ClusterVersion(7);
@@ -41,7 +42,7 @@ impl std::fmt::Display for ClusterVersion {
     }
 }
 
-/// Limits need this version.
+/// Quotas need this version.
 pub const DEALS: ClusterVersion = ClusterVersion(3);
 /// `SetTags.replaces` needs this version.
 pub const REPLACES_TAGS: ClusterVersion = ClusterVersion(4);
@@ -118,7 +119,7 @@ fn has_origin(body: &Body) -> bool {
     }
 }
 
-/// Those of a write. Checks of transactions name a sequence of their own.
+/// The conditions of a write. Transaction checks carry their own sequence number.
 fn conditions(body: &Body) -> Option<&wire::Conditions> {
     match body {
         Body::Put(put) => put.conditions.as_ref(),
@@ -135,11 +136,11 @@ fn conditions(body: &Body) -> Option<&wire::Conditions> {
 pub const TABLE: u8 = 2;
 pub const KEY: &[u8] = b"version";
 
-/// What group 0 has of the version.
+/// The cluster version as stored in group 0.
 #[derive(Clone, PartialEq, Debug)]
 pub struct VersionRow {
     pub row: row::ClusterVersion,
-    /// For the next change. 0: there is no row yet.
+    /// The row's revision, for the next change. 0 if the row does not exist yet.
     pub revision: u64,
 }
 
@@ -161,7 +162,8 @@ impl VersionRow {
         ClusterVersion(self.row.initial) >= version
     }
 
-    /// What a node must read to join: the version, or the one that it is being raised to.
+    /// The version that a node must support to join: the current one, or the target of an upgrade
+    /// in progress.
     pub fn to_join(&self) -> ClusterVersion {
         self.version().max(ClusterVersion(self.row.next))
     }
@@ -187,7 +189,7 @@ mod tests {
     const OF_LATER_VERSIONS: &[std::ops::RangeInclusive<u32>] =
         &[14..=14, 46..=48, 80..=80, 82..=82, 84..=84, 90..=92];
 
-    /// A member of an older build stops for ever at a kind that it does not know.
+    /// A replica with an older build stops permanently at an unknown kind.
     #[test]
     fn every_new_kind_of_entry_waits_for_a_cluster_version() {
         let proto = include_str!("../../../proto/minikv/entry.proto");
@@ -207,7 +209,7 @@ mod tests {
         let known: BTreeSet<u32> = known.cloned().flatten().collect();
         assert_eq!(
             kinds, known,
-            "a new kind of entry needs a cluster version: see the head of this file"
+            "a new kind of entry needs a cluster version: see the file header"
         );
     }
 }

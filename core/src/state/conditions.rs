@@ -1,4 +1,4 @@
-//! The conditions of a write, checked against the version that is there when the write is applied.
+//! Checks a write's conditions against the version that exists when the write is applied.
 //!
 //! Always true: a delete marker counts as no object, whatever the condition.
 
@@ -45,7 +45,8 @@ pub(super) fn check(
     }
 }
 
-/// For a delete of the newest version. There S3 answers 412 for a key behind a delete marker, and 404 for one that never was.
+/// For a delete of the newest version. S3 returns 412 for a key behind a delete marker, and 404 for
+/// one that never existed.
 pub(super) fn check_delete(
     conditions: Option<&wire::Conditions>,
     version: Option<&row::Version>,
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn if_none_match_holds_of_nothing_and_of_a_delete_marker() {
+    fn if_none_match_passes_for_a_missing_key_and_a_delete_marker() {
         let ask = |etags| wire::Conditions {
             if_none_match: list(etags),
             ..wire::Conditions::default()
@@ -113,9 +114,9 @@ mod tests {
         assert_eq!(check(Some(&ask(&["x"])), Some(&object())), Ok(()));
     }
 
-    /// The same bytes written again have the same ETag, and are another revision.
+    /// Writing the same bytes again gives the same ETag but a new revision.
     #[test]
-    fn a_revision_is_that_of_one_write() {
+    fn revision_identifies_one_write() {
         let ask = |seq| wire::Conditions {
             if_match_seq: Some(seq),
             ..wire::Conditions::default()
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn size_and_time_are_compared_as_clients_know_them() {
+    fn size_is_compared_exactly_and_time_in_whole_seconds() {
         let size = |size| wire::Conditions {
             if_match_size: Some(size),
             ..wire::Conditions::default()

@@ -1,8 +1,9 @@
-//! How versions get their bytes and give them back.
+//! How versions acquire and release their data.
 //!
-//! Inline bytes stay in the log record of their entry, and are dropped with the last version that refers to them. Chunks and
-//! whole uploads go to the free list first, because somebody may be reading them. Several versions of a vshard may refer to the
-//! same bytes: then each of them says `shared`, and the share row counts them.
+//! Inline data stays in its entry's log record, and is dropped with the last version that refers to
+//! it. Chunks and whole uploads go to the free list first, because a reader may still be using
+//! them. Several versions of a shard may refer to the same data: each is then marked `shared`, and
+//! the share row counts the references.
 //!
 //! Always true:
 //! * Bytes that a row refers to are never dropped.
@@ -20,7 +21,8 @@ use crate::ids::{StageId, VShard};
 use crate::types::content::{self, Malformed};
 
 impl Applying<'_> {
-    /// The content that an entry brings for a version or part of `size` bytes at `place`. Ends the stage that it claims.
+    /// The content that an entry supplies for a version or part of `size` bytes at `place`. Ends
+    /// the stage that it claims.
     pub fn take_content(
         &mut self,
         place: &Place,
@@ -59,7 +61,7 @@ impl Applying<'_> {
         })
     }
 
-    /// Counts the contents that are pieces of this entry's payload, if there are several.
+    /// Stores a reference count for this entry's payload, if several contents are pieces of it.
     pub fn share_payload(&mut self, pieces: u32) -> Result<(), Stop> {
         if pieces > 1 {
             let key = keys::share_of_payload(self.payload());
@@ -134,14 +136,14 @@ impl Applying<'_> {
         Ok(self.ledger.put_new_row(keys::free(index, ordinal), &item)?)
     }
 
-    /// Takes one reference off the count. True: others are left.
+    /// Decrements the reference count. Returns true if references remain.
     fn drop_shared_reference(&mut self, vshard: VShard, kind: &Kind) -> Result<bool, Stop> {
         let key = share_key(vshard, kind)?;
         let Some(share) = self.ledger.row::<row::Share>(&key)? else {
             return Ok(false);
         };
         match share.references {
-            0 | 1 => return Err(damaged(&key, "a share of fewer than two").into()),
+            0 | 1 => return Err(damaged(&key, "a reference count below two").into()),
             2 => self.ledger.delete(key)?,
             more => self.ledger.put_row(
                 key,
@@ -166,7 +168,7 @@ fn share_key(vshard: VShard, kind: &Kind) -> Result<Bytes, Stop> {
     })
 }
 
-/// For what was parsed from a row: if it makes no sense, the row is damaged.
+/// For a value parsed from a row: if it is malformed, the row is damaged.
 pub(super) fn of_row<T>(parsed: Result<T, Malformed>) -> Result<T, Stop> {
     parsed.map_err(|malformed| damaged(b"", malformed.0).into())
 }

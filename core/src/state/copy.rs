@@ -1,7 +1,8 @@
-//! Copies a version inside its vshard: both versions refer to the same bytes, and none are moved.
+//! Copies a version within its shard. Both versions refer to the same data, and no data is moved.
 //!
-//! The command names the very version that was read. If another write came between, the copy would be of a version whose
-//! conditions nobody checked. (rclone sets the time of a file by copying an object onto itself.)
+//! The command specifies the exact version that was read. Otherwise a concurrent write could cause
+//! a version to be copied whose conditions were never checked. (rclone sets a file's time by
+//! copying an object onto itself.)
 
 use minikv_proto::{entry as wire, row};
 

@@ -1,26 +1,30 @@
-//! Who gets how much room when it is dealt out anew.
+//! Computes each group's share in a quota allocation.
 //!
-//! Always true: shares and usage together are the limit, and never more. Waiting writes come first, in their order.
+//! Always true: shares plus usage equal the quota, and never exceed it. Waiting writes are served
+//! first, in sequence.
 //!
-//! Elsewhere: why, and what a share means to a group (`allowance`).
+//! Elsewhere: the protocol, and how a group uses its share (`allowance`).
 
 use minikv_proto::row;
 
 use crate::ids::GroupId;
 use crate::types::{Limit, Room};
 
-/// What a group says while it is closed: it takes nothing until its share comes.
+/// A group's usage report while it is closed, which means that it draws nothing until its share
+/// arrives.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Closed {
     pub group: GroupId,
     pub used: Room,
-    /// The part of that which it took since it closed: delete markers that hide objects. Its account has paid for them already.
+    /// The part of `used` that was added after closing: delete markers that hide objects. Its
+    /// account is already charged for them.
     pub taken: Room,
 }
 
 impl Closed {
     pub fn new(group: GroupId, account: &row::Account, used: Room) -> Closed {
-        // What was deleted since then is not used any more, and stays paid for until the next deal.
+        // Markers deleted since then are no longer in use, but stay charged until the next
+        // allocation.
         let taken = Room {
             bytes: account.bytes.min(0).unsigned_abs().min(used.bytes),
             objects: account.objects.min(0).unsigned_abs().min(used.objects),
@@ -31,15 +35,16 @@ impl Closed {
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct Shares {
-    /// One for each group, ascending. Empty: more is in use than the limit allows.
+    /// One for each group, ascending. Empty if usage exceeds the quota.
     pub shares: Vec<row::GroupShare>,
-    /// For each waiting write, whether the share of its group holds it.
+    /// For each waiting write, whether it fits in its group's share.
     pub fits: Vec<bool>,
-    /// What is used and paid for by no share.
+    /// The usage that no share covers.
     pub used: Room,
 }
 
-/// Deals out what the limit leaves. `closed`: ascending by group. `waiting`: group and needs of each write that waits.
+/// Divides the remaining quota. `closed` is sorted by group. `waiting` has the group and the needs
+/// of each waiting write.
 pub fn share_out(limit: Limit, closed: &[Closed], waiting: &[(GroupId, Room)]) -> Shares {
     let sum = |of: fn(&Closed) -> u64| closed.iter().map(of).fold(0, u64::saturating_add);
     let left = |limit: Option<u64>, used| limit.map_or(Some(u64::MAX), |all| all.checked_sub(used));
@@ -129,18 +134,18 @@ mod tests {
         shares.map(|share| (share.bytes, share.objects)).collect()
     }
 
-    /// Not one byte more than the limit, and none is kept back.
+    /// The shares never exceed the quota, and nothing is held back.
     #[test]
-    fn what_the_limit_leaves_is_dealt_out_to_the_last_byte() {
+    fn remaining_quota_is_allocated_to_the_last_byte() {
         let all = share_out(limit(100, 10), &used(), &[]);
         assert_eq!(dealt(&all), [(20, 3), (20, 2), (20, 2)]);
         let all = share_out(limit(41, 3), &used(), &[]);
         assert_eq!(dealt(&all), [(1, 0), (0, 0), (0, 0)]);
     }
 
-    /// A write that just fits must get the room, although its group would get less.
+    /// A write that just fits must succeed, even though its group's even share would be smaller.
     #[test]
-    fn a_waiting_write_gets_its_room_first() {
+    fn waiting_write_is_served_first() {
         let waiting = [
             (GroupId(2), room(50, 1)),
             (GroupId(3), room(11, 1)),
@@ -152,9 +157,10 @@ mod tests {
         assert_eq!(bytes, [0, 50, 10]);
     }
 
-    /// The group has paid for it out of nothing. Usage and what it may take then come to the limit, not to one less.
+    /// The group was charged while it had no share. Usage plus the available shares must equal the
+    /// quota, not one less.
     #[test]
-    fn a_delete_marker_written_while_a_group_is_closed_is_paid_for_once() {
+    fn delete_marker_written_while_closed_is_charged_once() {
         let mut groups = used();
         let account = row::Account {
             objects: -1,
@@ -166,9 +172,9 @@ mod tests {
         assert_eq!((all.fits, all.used), (vec![true], room(40, 2)));
     }
 
-    /// An operator lowered the limit: nobody writes before enough is deleted.
+    /// An operator lowered the quota: no write succeeds until enough is deleted.
     #[test]
-    fn a_limit_below_the_usage_deals_out_nothing() {
+    fn quota_below_the_usage_allocates_nothing() {
         for limit in [limit(39, 100), limit(100, 2)] {
             let all = share_out(limit, &used(), &[(GroupId(1), room(0, 1))]);
             assert_eq!((all.shares.len(), all.fits), (0, vec![false]));

@@ -21,8 +21,8 @@ use crate::types::Refusal;
 use crate::types::content::Malformed;
 
 impl Applying<'_> {
-    /// Begins a transaction. Its id is the session and sequence of this command, so a late copy is answered as before, or its
-    /// sequence is closed.
+    /// Begins a transaction. Its ID is this command's session and sequence, so a late duplicate
+    /// either gets the original result or finds its sequence closed.
     pub fn pending(&mut self, pending: &wire::Pending) -> Result<Done, Stop> {
         let txn = TxnRef::of_row(pending.txn.as_ref().ok_or(Malformed("no transaction"))?)?;
         let named = |command: &wire::Command| {
@@ -77,7 +77,8 @@ impl Applying<'_> {
         Ok(Done::Txn(TxnState::Committed))
     }
 
-    /// Decides to abort, unless the record says committed. Everybody who wants an abort has it recorded here first.
+    /// Decides to abort, unless the transaction is committed. Every abort must be recorded here
+    /// first.
     pub fn aborted(&mut self, aborted: &wire::Aborted) -> Result<Done, Stop> {
         let txn = TxnRef::of_row(aborted.txn.as_ref().ok_or(Malformed("no transaction"))?)?;
         if txn.id.coordinator != self.group.id {
@@ -143,7 +144,7 @@ fn unless_aborted(record: Option<row::Txn>) -> Option<row::Txn> {
     record.filter(|record| record.state != row::TxnState::Aborted as i32)
 }
 
-/// The planted bug: a commit takes an aborted record for a pending one.
+/// The planted bug: a commit treats an aborted record as pending.
 #[cfg(feature = "planted")]
 fn pending_if_aborted(state: TxnState) -> TxnState {
     match state {

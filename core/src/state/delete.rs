@@ -1,4 +1,4 @@
-//! Deletes a key, which may only hide it behind a delete marker, or one of its versions, which is for good.
+//! Deletes a key, which may only add a delete marker, or permanently deletes one of its versions.
 
 use minikv_proto::{entry as wire, row};
 

@@ -1,8 +1,9 @@
-//! The directory, group 0: buckets, tenants, credentials and nodes, and the homes of vshards.
+//! The directory, group 0: buckets, tenants, credentials, nodes and the shard map.
 //!
 //! Always true:
 //! * A bucket's name and its id refer to each other. No id is used twice.
-//! * A change of a bucket raises its epoch, and stays on the list of pushes until every group has confirmed it.
+//! * A change to a bucket raises its epoch, and stays on the list of pushes until every group has
+//!   confirmed it.
 //! * Users, policies and settings belong to the gateway: here they are bytes with a revision.
 
 use minikv_proto::{entry as wire, row};
@@ -21,11 +22,12 @@ use crate::types::{AccountId, Refusal};
 const DEFAULT_TENANT: TenantId = TenantId(1);
 /// Nodes that a cluster may begin with. More can join later.
 const MAX_FOUNDERS: usize = 7;
-/// Of settings or values, in bytes.
+/// The maximum size of settings or values, in bytes.
 const MAX_SETTINGS: usize = 256 << 10;
 
 impl Applying<'_> {
-    /// Makes the cluster: the root credential, the default tenant, and a home for every vshard.
+    /// Founds the cluster: creates the root credential, the default tenant and an owner for every
+    /// shard.
     pub fn found_cluster(&mut self, found: &wire::FoundCluster) -> Result<Done, Stop> {
         if self.ledger.get(&keys::cluster())?.is_some() {
             return Ok(Done::Nothing);
@@ -182,7 +184,7 @@ impl Applying<'_> {
         self.write_bucket(bucket)
     }
 
-    /// A group has confirmed the facts of this epoch.
+    /// A group has confirmed the bucket state of this epoch.
     pub fn facts_confirmed(&mut self, confirmed: &wire::FactsConfirmed) -> Result<Done, Stop> {
         let key = keys::push(BucketId(confirmed.bucket));
         let group = group_of(confirmed.group)?;
@@ -242,7 +244,7 @@ impl Applying<'_> {
         Ok(Done::Number(tenant.id))
     }
 
-    /// Writes a row of one of the gateway's tables, if nobody changed it since it was read.
+    /// Writes a row of one of the gateway's tables, if it has not changed since it was read.
     pub fn put_opaque(&mut self, put: &wire::PutOpaque) -> Result<Done, Stop> {
         let table = u8::try_from(put.table).map_err(|_| Malformed("table"))?;
         if put.key.len() > 1024
@@ -346,10 +348,10 @@ impl Applying<'_> {
         Ok(self
             .ledger
             .row(&key)?
-            .ok_or_else(|| damaged(&key, "an id without a bucket"))?)
+            .ok_or_else(|| damaged(&key, "a bucket ID without a bucket row"))?)
     }
 
-    /// Lays the intent of the transaction that deletes the bucket.
+    /// Writes the intent of the transaction that deletes the bucket.
     pub fn prepare_close_name(&mut self, id: BucketId, txn: &TxnRef) -> Result<(), Stop> {
         let mut bucket = self.directory_bucket(id)?;
         if let Some(other) = closing(&bucket)? {

@@ -3,8 +3,9 @@
 //! ```text
 //!   | length | Entry (protobuf), with payload_len | payload_len raw bytes |
 //! ```
-//! The payload is raw and last, so that a place in the log can point at it and a read takes it from there.
-//! Build an entry as `minikv_proto::entry::Entry`; the functions here turn the types of `kv` into its parts.
+//! The payload is raw and comes last, so that a log location can point at it and reads can fetch it
+//! directly. Build an entry as `minikv_proto::entry::Entry`; the functions here convert the types
+//! of `kv` into its parts.
 
 use std::ops::Range;
 
@@ -22,7 +23,7 @@ use crate::types::{Conditions, NewVersion, Staged};
 #[derive(Clone, Debug)]
 pub struct Frame {
     pub entry: Entry,
-    /// Where the inline payload lies within the bytes of the entry. May be empty.
+    /// The inline payload's range within the entry's bytes. May be empty.
     pub payload: Range<u32>,
 }
 
@@ -51,19 +52,19 @@ pub fn decode(bytes: &Bytes) -> Result<Frame, Malformed> {
     })
 }
 
-/// Why an entry of another node was not taken.
+/// Why an entry forwarded by another node was rejected.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NotTaken {
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// It comes from a newer build. Whoever proposed the rest of it would stop every member.
+    /// It comes from a newer build. Proposing only the known part of it would stop every replica.
     #[error(
-        "not known here: the entry is of a kind, or has a field, that this build does not know"
+        "not known here: the entry has a kind or a field that this build does not support"
     )]
     NotKnown,
 }
 
-/// An entry of another node, to be proposed here.
+/// An entry forwarded by another node, to be proposed here.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Taken {
     pub bytes: Bytes,
@@ -71,13 +72,13 @@ pub struct Taken {
     pub needs: ClusterVersion,
 }
 
-/// Takes an entry of another node, with this time instead of its own. All else stays as it came, byte for byte.
-/// Refuses an entry of which this build cannot read every byte.
+/// Replaces the time of a forwarded entry, and leaves all other bytes unchanged. Rejects an entry
+/// that this build cannot decode completely.
 pub fn with_time(bytes: &Bytes, now_ms: u64) -> Result<Taken, NotTaken> {
     let frame = decode(bytes)?;
     let mut rest = bytes.clone();
     let len = prost::decode_length_delimiter(&mut rest).map_err(|_| Malformed("entry"))?;
-    // What a build does not know is not in its message, and not in the message's length.
+    // Unknown fields are dropped in decoding, so they show up as a length mismatch.
     let body = match &frame.entry.body {
         Some(body) if frame.entry.encoded_len() == len => body,
         _ => return Err(NotTaken::NotKnown),
@@ -107,7 +108,7 @@ pub fn with_time(bytes: &Bytes, now_ms: u64) -> Result<Taken, NotTaken> {
     })
 }
 
-/// `None` where nothing is asked for.
+/// `None` if no condition is set.
 pub fn conditions(conditions: &Conditions) -> Option<wire::Conditions> {
     let etags = |list: &Option<Vec<String>>| list.clone().map(|etags| wire::EtagList { etags });
     (conditions != &Conditions::default()).then(|| wire::Conditions {
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_changes_nothing_but_the_time_of_a_forwarded_entry() {
+    fn leader_changes_only_the_time_of_a_forwarded_entry() {
         for (before, after) in [(0, 1), (1, 0), (1, 1 << 40), (1 << 40, (1 << 40) + 1)] {
             let came = encode(entry(before), b"content");
             let leaves = with_time(&came, after).unwrap();
@@ -213,9 +214,10 @@ mod tests {
         }
     }
 
-    /// Field 2000, a number: as a kind of entry that this build lacks, or as a field beside a kind that it knows.
+    /// Field 2000, a number: either as a kind of entry that this build lacks, or as an extra field
+    /// next to a known kind.
     #[test]
-    fn an_entry_of_a_later_build_is_not_known_here() {
+    fn entry_from_a_newer_build_is_rejected() {
         let field = [0x80, 0x7d, 1];
         let no_kind = Entry {
             body: None,

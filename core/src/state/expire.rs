@@ -1,18 +1,20 @@
-//! Removes what is due by a bucket's lifecycle rules, if it still is what the leader saw.
+//! Applies a bucket's lifecycle rules: removes a due version or upload, if it is unchanged since
+//! the leader saw it.
 //!
 //! ```text
 //!   newest       as a delete of the key: removed, or hidden behind a delete marker
-//!   noncurrent   removed for good
-//!   lone marker  removed for good
+//!   noncurrent   removed permanently
+//!   lone marker  removed permanently
 //!   upload       aborted
 //! ```
 //! Always true:
 //! * An earlier write wins. Nothing happens if another version is the newest, tags changed, a noncurrent version became the
 //!   newest, or parts became an object.
-//! * Nothing happens either if the facts of the bucket changed since this was planned, its rules among them.
-//! * Applied twice, it happens once: the second entry finds another version there, or none.
+//! * Nothing happens either if the bucket state, which includes its rules, changed since this was
+//!   planned.
+//! * It is idempotent: a second entry finds another version or none.
 //!
-//! Elsewhere: what is due (`types::lifecycle`), who looks for it (`leader::lifecycle`).
+//! Elsewhere: what is due (`types::lifecycle`), the scan for it (`leader::lifecycle`).
 
 use minikv_proto::entry::{self as wire, expire::What};
 use minikv_proto::row;
@@ -82,7 +84,7 @@ impl Applying<'_> {
         Ok(deleted)
     }
 
-    /// Whether at least `wanted` versions with content lie between this one and the newest.
+    /// Whether there are at least `wanted` versions with content between this one and the newest.
     fn has_newer(&mut self, place: &Place, seq: u64, wanted: u32) -> Result<bool, Stop> {
         if wanted == 0 {
             return Ok(true);

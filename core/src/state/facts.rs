@@ -1,10 +1,11 @@
-//! Bucket facts in a group: what apply must know about a bucket. The directory pushes them.
+//! The bucket state in a group: the bucket settings that apply needs. The directory pushes it.
 //!
 //! Always true:
-//! * Facts are replaced whole, and only by a higher epoch.
-//! * A bucket stays with its tenant: its id is never given to another one.
-//! * Object lock, once enabled, stays, and versioning with it.
-//! * The row of a deleted bucket stays, marked as gone, so that a late copy of its facts cannot bring it back.
+//! * The state is replaced as a whole, and only by a higher epoch.
+//! * A bucket stays with its tenant: its ID is never given to another one.
+//! * Once enabled, object lock stays enabled, and so does versioning.
+//! * The row of a deleted bucket is kept, marked as gone, so that a late copy of its state cannot
+//!   revive it.
 
 use minikv_proto::{entry as wire, row};
 
@@ -20,7 +21,7 @@ impl Applying<'_> {
     pub fn set_facts(&mut self, set: &wire::SetFacts) -> Result<Done, Stop> {
         let facts = set.facts.ok_or(Malformed("no facts"))?;
         let numbers = facts.bucket != 0 && facts.epoch != 0 && facts.tenant != 0;
-        // The epoch rises once more when the bucket is deleted.
+        // Deleting the bucket increments the epoch, so it must be below the maximum.
         if !numbers
             || facts.epoch == u64::MAX
             || row::Versioning::try_from(facts.versioning).is_err()
@@ -36,7 +37,7 @@ impl Applying<'_> {
         }
         let bucket = BucketId(facts.bucket);
         if let Some(known) = self.bucket(bucket)? {
-            // A deleted bucket stays deleted: older facts may still be on their way, with any epoch.
+            // A deleted bucket stays deleted: older state may still be in flight, with any epoch.
             let keeps = |known: row::Facts| known.gone || known.epoch >= facts.epoch;
             if known.facts.is_some_and(keeps) {
                 return Ok(Done::Nothing);

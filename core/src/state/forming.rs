@@ -9,13 +9,14 @@ use super::ledger::{damaged, decode};
 use crate::ids::GroupId;
 use crate::types::content::{Malformed, vshard_of};
 
-/// Added to sequences after a loss, because the lost entries may have given out some.
+/// Added to sequence numbers after a loss, because the lost entries may have used some.
 pub(super) const SEQ_JUMP: u64 = 1 << 44;
 /// The same for the ids of buckets, tenants and nodes.
 pub(super) const COUNTER_JUMP: u64 = 1 << 20;
 
 impl Applying<'_> {
-    /// Says who keeps the group's chunks and which vshards it owns. A second one changes nothing.
+    /// Sets the members that store the group's chunks, and the shards that it owns. A second such
+    /// entry changes nothing.
     pub fn form_group(&mut self, form: &wire::FormGroup) -> Result<Done, Stop> {
         if self.ledger.get(&keys::the_group())?.is_some() {
             return Ok(Done::Nothing);
@@ -69,7 +70,8 @@ impl Applying<'_> {
         Ok(Done::Nothing)
     }
 
-    /// Lost entries may have given out sequences and ids. `next_node`: the next id of a node, from the one that is next here.
+    /// Skips sequence numbers and IDs that lost entries may have used. `next_node` maps the current
+    /// next node ID to the new one.
     pub(super) fn skip_lost_numbers(
         &mut self,
         next_node: impl FnOnce(u64) -> u64,

@@ -26,7 +26,7 @@ use crate::types::content::{self, ChunkRun};
 pub(crate) const MAX_RELEASED: usize = 450;
 /// Part rows that one entry reads.
 const PARTS_PER_ENTRY: usize = 150;
-/// An entry that has come to so many engine operations leaves the rest to the next.
+/// An entry that reaches this many engine operations leaves the rest to the next one.
 const OPERATIONS_PER_ENTRY: u32 = 900;
 
 impl Applying<'_> {
@@ -42,7 +42,7 @@ impl Applying<'_> {
         let mut upload: row::Upload = self
             .ledger
             .row(&key)?
-            .ok_or_else(|| damaged(&key, "an upload that is named is not there"))?;
+            .ok_or_else(|| damaged(&key, "a referenced upload is missing"))?;
         if !unlisted_only {
             upload.freed = true;
             if upload.parts == 0 {
@@ -125,7 +125,7 @@ impl Applying<'_> {
         Ok(Done::More(true))
     }
 
-    /// Lets the members drop these items. One that is not there was released before.
+    /// Lets the members drop these items. A missing item was already released.
     pub fn release(&mut self, release: &wire::Release) -> Result<Done, Stop> {
         if release.items.len() > MAX_RELEASED {
             return Err(unsupported("more than 450 items in one entry"));
@@ -145,7 +145,7 @@ impl Applying<'_> {
                         .push(Dropped::Payload(of_row(content::payload_of_row(&piece))?));
                 }
                 Some(row::content::Kind::Upload(_)) | None => {
-                    return Err(damaged(&key, "an item without bytes").into());
+                    return Err(damaged(&key, "a free list item without content").into());
                 }
             }
             self.ledger.delete(key)?;

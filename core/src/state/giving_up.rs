@@ -1,12 +1,13 @@
-//! The first entry of a group after nodes were lost for good, and its majority with them.
+//! The first entry of a group after it has permanently lost nodes and its quorum.
 //!
 //! Always true:
-//! * the members that are left keep their lives (`Member.since_index`): what they have acknowledged still counts;
-//! * nothing that lost entries may have named is named again: the incarnation, sequences and ids rise;
-//! * in group 0 one entry removes the lost nodes, says where groups lie, and raises the cluster version that this entry needs. No crash
-//!   comes between them.
+//! * the surviving members keep their `Member.since_index`, so their acknowledgments still count;
+//! * no ID that lost entries may have assigned is reused: the incarnation, sequence numbers and IDs
+//!   increase;
+//! * in group 0, a single entry removes the lost nodes, sets the placements, and raises the cluster
+//!   version to the one that it needs, so a crash cannot separate them.
 //!
-//! Elsewhere: who writes it, and when (`node::cluster::recover`).
+//! Elsewhere: when and by which node it is written (`node::cluster::recover`).
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,7 @@ use super::ledger::{damaged, decode};
 use crate::ids::GroupId;
 use crate::types::content::{Malformed, group_of};
 
-/// That ever joined, as far as an entry looks at them.
+/// The maximum number of node rows that an entry reads, including those of removed nodes.
 const MAX_NODES: usize = 900;
 
 impl Applying<'_> {
@@ -91,7 +92,7 @@ impl Applying<'_> {
         Ok(self.ledger.put_row(key, &placement)?)
     }
 
-    /// The nodes that are left read this entry, so they read its version.
+    /// The surviving nodes can read this entry, so they support its version.
     fn raise_version(&mut self, give_up: &wire::GiveUpNodes) -> Result<(), Stop> {
         let key = keys::opaque(cluster_version::TABLE, cluster_version::KEY);
         let known: row::Opaque = self.ledger.row(&key)?.unwrap_or_default();

@@ -2,15 +2,17 @@
 //!
 //! ```text
 //!   revision 7   read: user alice, her keys, no user bob
-//!   revision 8   somebody disables alice
-//!   "at 7, give alice a key": refused, because the revision is 8. It is planned anew
+//!   revision 8   another request disables alice
+//!   "at 7, give alice a key": rejected, because the revision is 8. It is planned again
 //! ```
 //! Always true:
-//! * every change of a row raises the revision, in the same entry. So whatever was read at the present revision is still true;
-//! * a change counts only at the revision at which it was planned. A late or repeated one finds another revision and changes nothing,
-//!   also if its row was deleted and made again. So deleted rows leave nothing behind.
+//! * every change to a row raises the revision in the same entry, so anything read at the current
+//!   revision is still true;
+//! * a change applies only at the revision at which it was planned. A late or repeated one finds a
+//!   different revision and changes nothing, even if its row was deleted and recreated. So deleted
+//!   rows need no tombstones.
 //!
-//! Elsewhere: what the rows say (the gateway's `tenancy::identity`).
+//! Elsewhere: the content of the rows (the gateway's `tenancy::identity`).
 
 use bytes::Bytes;
 use minikv_proto::{entry as wire, row};
@@ -25,7 +27,7 @@ use crate::types::{AccountId, Refusal};
 
 /// The directory's table of opaque rows that holds them.
 pub const TABLE: u8 = 3;
-/// The cluster version with which they came.
+/// The cluster version that introduced them.
 pub const VERSION: ClusterVersion = ClusterVersion(3);
 
 impl Applying<'_> {
@@ -44,7 +46,7 @@ impl Applying<'_> {
         Ok(Done::Number(revision))
     }
 
-    /// The next revision, if the present one is that which was read.
+    /// Increments the revision, if it still equals `read`.
     pub(super) fn raise_identity(&mut self, read: u64) -> Result<u64, Stop> {
         let key = keys::identity();
         let known: row::Identity = self.ledger.row(&key)?.unwrap_or_default();

@@ -1,4 +1,5 @@
-//! How the state names transactions. Every intent holds enough for anybody to finish its transaction.
+//! References to transactions in the state. Every intent holds enough for any node to finish its
+//! transaction.
 
 use minikv_proto::row;
 
@@ -15,7 +16,7 @@ pub struct TxnRef {
 }
 
 impl TxnRef {
-    /// Where two transactions meet, the older one goes on.
+    /// When two transactions conflict, the older one wins.
     pub fn is_older_than(&self, other: &TxnRef) -> bool {
         (self.age_ms, self.id) < (other.age_ms, other.id)
     }
@@ -62,14 +63,14 @@ pub fn txn_name(id: TxnId) -> row::TxnName {
     }
 }
 
-/// What the record in the coordinator's group says.
+/// The state of the record in the coordinator's group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TxnState {
-    /// Undecided: readers take the old value.
+    /// Undecided: readers see the old value.
     Pending,
-    /// Readers take the new value.
+    /// Readers see the new value.
     Committed,
-    /// Readers take the old value.
+    /// Readers see the old value.
     Aborted,
 }
 

@@ -1,8 +1,8 @@
-//! What one entry reads and changes: a view with the entry's own changes on top.
+//! The write set of one entry: a view with the entry's own changes on top.
 //!
 //! Always true:
-//! * A read sees what the same entry wrote before.
-//! * The changes handed out are exactly the rows that differ at the end from what they were.
+//! * A read sees earlier writes of the same entry.
+//! * The returned changes are exactly the rows whose final value differs from the original.
 //! * The old value of every changed row is known, so the digest can be kept up to date.
 
 use std::collections::BTreeMap;
@@ -70,11 +70,12 @@ impl<'a> Ledger<'a> {
         self.put(key, Bytes::from(row.encode_to_vec()))
     }
 
-    /// Writes a row that cannot be there yet, for example because this entry's index is in its key. Saves a read.
+    /// Writes a row that cannot exist yet, for example because this entry's index is in its key.
+    /// Saves a read.
     pub fn put_new_row(&mut self, key: Bytes, row: &impl Message) -> Result<(), EngineError> {
         debug_assert!(
             matches!(self.view.get(&key), Ok(None) | Err(_)),
-            "there was a row already"
+            "the row already exists"
         );
         self.operations += 1;
         let now = Some(Bytes::from(row.encode_to_vec()));
@@ -188,7 +189,7 @@ pub(super) fn decode<M: Message + Default>(key: &[u8], row: Bytes) -> Result<M, 
     M::decode(row).map_err(|error| damaged(key, &error.to_string()))
 }
 
-/// A row that makes no sense.
+/// The error for a malformed row.
 pub(super) fn damaged(key: &[u8], what: &str) -> EngineError {
     let hex: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
     EngineError::Damaged {

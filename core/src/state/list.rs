@@ -1,4 +1,4 @@
-//! Listing: rows of many vshards merged into one ordered page, with whole prefixes rolled up.
+//! Listing: merges the rows of many shards into one ordered page, with common prefixes rolled up.
 //!
 //! ```text
 //!   vshard 3   a/1      b/7  c
@@ -10,7 +10,7 @@
 //!
 //! Always true:
 //! * Items come in byte order, each once, all after `after`.
-//! * Every key of these vshards up to the end of the page was looked at.
+//! * Every key of these shards up to the end of the page was examined.
 //!
 //! Elsewhere: versions and uploads as sources of items (`list_versions`, `list_uploads`), merging the pages of several groups
 //! (`list_merge`).
@@ -25,7 +25,7 @@ use crate::state::intent::TxnRef;
 
 /// Rows that one page may read. Then it ends, and says where to continue.
 pub(super) const MAX_ROWS_PER_PAGE: u32 = 20_000;
-/// Keys that a source may pass over before it reports how far it is.
+/// Keys that a source may skip before it reports its progress.
 pub(super) const MAX_KEYS_PASSED: u32 = 32;
 
 pub(super) enum Step<T> {
@@ -49,7 +49,7 @@ impl From<EngineError> for Stopped {
     }
 }
 
-/// The items of one vshard, in key order.
+/// The items of one shard, in key order.
 pub(super) trait Source {
     type Item;
     /// Adds the rows that it reads to `rows_read`.
@@ -86,7 +86,8 @@ pub(super) struct Lines<T> {
     pub lines: Vec<Line<T>>,
     /// There may be more.
     pub truncated: bool,
-    /// Set if the page ended early: everything up to this key was looked at, though the last line may lie before it.
+    /// Set if the page ended early: everything up to this key was examined, though the last line
+    /// may sort before it.
     pub passed: Option<Bytes>,
 }
 

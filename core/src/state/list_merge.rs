@@ -1,12 +1,12 @@
 //! Merges the pages of several groups into one page of a bucket.
 //!
-//! Each group answers for its own vshards. Together they must answer for all 256, each once.
+//! Each group lists its own shards. Together they must cover each of the 256 shards exactly once.
 //!
 //! Always true:
-//! * Nothing is listed that lies past the end of a group's page, unless that was its last one: the group may have something in
-//!   between.
+//! * Nothing past the end of a group's page is listed, unless that was its last page: the group may
+//!   have items in between.
 //! * A prefix that several groups roll up is listed once.
-//! * A truncated page is followed by an item, but for `MAX_ROUNDS_WHEN_FULL`.
+//! * A truncated page is followed by an item, except as described at `MAX_ROUNDS_WHEN_FULL`.
 
 use std::collections::VecDeque;
 
@@ -14,8 +14,9 @@ use super::list_versions::point_after;
 use crate::ids::VShard;
 use crate::types::{ListItem, ListPage, ListPoint};
 
-/// How often the groups are asked whether anything follows a full page. Each of their pages reads a bounded number of rows, so a
-/// full page before very many delete markers is called truncated without proof.
+/// How many times the groups are queried for an item after a full page. Each of their pages reads a
+/// bounded number of rows, so a full page that precedes very many delete markers is reported as
+/// truncated without proof.
 const MAX_ROUNDS_WHEN_FULL: u32 = 8;
 
 pub struct Merge {
@@ -33,13 +34,14 @@ struct GroupPages {
 }
 
 pub enum Next {
-    /// Ask these groups (numbered from 0) for more, from these points on, and pass the pages to `feed`.
+    /// Request more from these groups (numbered from 0), starting at these points, and pass the
+    /// pages to `feed`.
     Ask(Vec<(usize, ListPoint)>),
     Page(ListPage),
 }
 
 impl Merge {
-    /// A page of at most `max` items from so many groups, from `from` on.
+    /// Starts a page of at most `max` items from `groups` groups, beginning at `from`.
     pub fn new(groups: usize, from: ListPoint, max: usize, versions: bool) -> Merge {
         let begin = |_| GroupPages {
             items: VecDeque::new(),
@@ -144,7 +146,8 @@ fn is_same_prefix(a: &ListItem, b: &ListItem) -> bool {
     matches!((a, b), (ListItem::Prefix(a), ListItem::Prefix(b)) if a == b)
 }
 
-/// Whether the groups own all vshards, each once. If not, the map is changing and the page must be read again.
+/// Whether each shard is owned by exactly one of the groups. If not, the map is changing and the
+/// page must be read again.
 pub fn covers_all(vshards_of_groups: &[Vec<VShard>]) -> bool {
     let mut all: Vec<VShard> = vshards_of_groups.iter().flatten().copied().collect();
     all.sort_unstable();

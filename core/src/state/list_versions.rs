@@ -1,4 +1,4 @@
-//! Lists objects, or all versions and delete markers, in the vshards of one group.
+//! Lists objects, or all versions and delete markers, in the shards of one group.
 
 use bytes::Bytes;
 use minikv_proto::row;
@@ -76,7 +76,7 @@ pub(super) fn point_after(item: &ListItem, versions: bool) -> ListPoint {
     }
 }
 
-/// The versions of one vshard, by key, newest first.
+/// The versions of one shard, by key, newest first.
 struct Versions<'a> {
     vshard: VShard,
     bucket: BucketId,
@@ -84,7 +84,7 @@ struct Versions<'a> {
     decisions: &'a Decisions,
     currents: SkipScan<'a>,
     olders: Olders<'a>,
-    /// The present key, and those of its newest versions that are not listed yet.
+    /// The current key, and those of its newest versions that are not listed yet.
     key: Bytes,
     newest: std::vec::IntoIter<row::Version>,
     /// Time to live of the latest one.
@@ -123,7 +123,8 @@ impl<'a> Versions<'a> {
                     keys::olders(vshard, bucket, prefix).to,
                 )
             } else if let Some(id) = request.after_version.filter(|_| request.versions) {
-                // In another vshard the key has no versions. An id that was never given out skips the key.
+                // The key has no versions in other shards. An ID that was never assigned skips the
+                // key.
                 match (VShard::of(bucket, after) == vshard)
                     .then(|| id.open(vshard))
                     .flatten()
@@ -162,7 +163,7 @@ impl<'a> Versions<'a> {
         })
     }
 
-    /// False: there is none.
+    /// Advances to the next key. Returns false at the end.
     fn next_key(&mut self, rows_read: &mut u32) -> Result<bool, Stopped> {
         let Some(found) = self.currents.next() else {
             return Ok(false);
@@ -275,7 +276,7 @@ impl Source for Versions<'_> {
             rows.skip_to(&keys::olders(self.vshard, self.bucket, prefix).to);
             self.olders.next = None;
         }
-        // Without a key, no older row is taken for one of its versions.
+        // Clear the key, so that no older row is mistaken for one of its versions.
         self.key = Bytes::new();
     }
 }

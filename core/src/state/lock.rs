@@ -2,19 +2,23 @@
 //!
 //! ```text
 //!   legal hold ON                         until it is turned off
-//!   COMPLIANCE   until its date           nobody lifts it; it may only get longer
+//!   COMPLIANCE   until its date           cannot be lifted, only extended
 //!   GOVERNANCE   until its date           may be lifted with a permission, which the entry carries
 //! ```
-//! Every removal of a version ends in `drop_version`, and that asks here: a delete, the overwrite of a null version, and
-//! whatever a leader proposes by itself. A delete marker hides a version and removes nothing.
+//! Every removal of a version goes through `drop_version`, which checks the lock here: a delete,
+//! the overwrite of a null version, and anything that a leader proposes by itself. A delete marker
+//! hides a version and removes nothing.
 //!
-//! Time comes from entries, and a leader's clock may go back. Always true:
-//! * A version is protected from every entry whose time is before its date. A clock that goes back unlocks nothing.
-//! * A default retention counts from the latest time of any version made before in this bucket and group. So one that is given
-//!   while the clock is behind does not end early either.
-//! * A bucket with object lock has versioning enabled for ever: no write replaces a version there.
+//! Time comes from entries, and a leader's clock may go backward. Always true:
+//! * A version is protected from every entry whose time is before its date. A clock that goes
+//!   backward unlocks nothing.
+//! * A default retention counts from the latest time of any earlier version in this bucket and
+//!   group. So one that is applied while the clock is behind does not end early either.
+//! * A bucket with object lock has versioning enabled permanently, so no write replaces a version
+//!   there.
 //!
-//! A clock that runs ahead unlocks versions early, and nothing here can notice (docs/decisions/object-lock.md).
+//! A clock that runs ahead unlocks versions early, and this code cannot detect it
+//! (docs/decisions/object-lock.md).
 
 use minikv_proto::row::LockMode;
 use minikv_proto::{entry as wire, row};
@@ -34,8 +38,8 @@ const MAX_DAYS: u32 = 36_500;
 const MAX_YEARS: u32 = 100;
 
 impl Applying<'_> {
-    /// Copies what the gateway says into a new version. Its lock is what the client asked for, with the default retention of the
-    /// bucket if that has none.
+    /// Copies the gateway's metadata into a new version. Its lock is the one that the client
+    /// requested, with the bucket's default retention if the request has none.
     pub fn describe(
         &mut self,
         place: &Place,
@@ -109,7 +113,8 @@ impl Applying<'_> {
     }
 }
 
-/// Whether this lock forbids to remove its version. A mode that this build does not know counts as COMPLIANCE.
+/// Whether this lock forbids removing its version. A mode that this build does not know counts as
+/// COMPLIANCE.
 fn protects(lock: Option<&row::Lock>, now_ms: u64, bypass_governance: bool) -> bool {
     let Some(lock) = lock else { return false };
     if lock.hold == Some(true) {
@@ -123,7 +128,7 @@ fn protects(lock: Option<&row::Lock>, now_ms: u64, bypass_governance: bool) -> b
     !lifted && now_ms < lock.until_ms
 }
 
-/// Once the date of the old retention has passed, anything may follow.
+/// Once the old retention has expired, any change is allowed.
 fn may_change_retention(
     old: &row::Lock,
     new: &wire::Retention,

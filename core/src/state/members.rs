@@ -1,15 +1,16 @@
-//! Membership changes, as far as a group's chunks are concerned: who keeps them, and who counts.
+//! Membership changes as they affect a group's chunks: which nodes store them, and which count
+//! toward a quorum.
 //!
 //! ```text
-//!   (none) --learner--> learner --admit--> admitted --retired--> member        the node that comes
+//!   (none) --learner--> learner --admit--> admitted --retired--> member        the joining node
 //!                                 member --> retiring --> (none)               the one that it replaces
 //! ```
 //! `cancel admit` undoes a learner or an admission, and the retiring member stays.
 //!
 //! Always true: a learner is admitted only when it has every chunk, and when a majority of the new members has each.
 //!
-//! Elsewhere: who proposes the steps and changes openraft's membership (`leader::membership`), how claims count members
-//! (`placement`).
+//! Elsewhere: proposing the steps and changing openraft's membership (`leader::membership`), how
+//! claims count members (`placement`).
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,8 @@ impl Applying<'_> {
             .ok_or_else(|| damaged(&key, "the group was never formed"))?)
     }
 
-    /// A node becomes a learner: it gets every chunk that is claimed from now on, and counts for nothing yet.
+    /// Adds a learner. It receives every chunk that is claimed from now on, but does not count
+    /// toward a quorum yet.
     pub fn learner(&mut self, learner: &wire::Learner) -> Result<(), Stop> {
         let mut members = self.members()?;
         if find(&mut members, learner.node).is_some() {
@@ -48,7 +50,8 @@ impl Applying<'_> {
         Ok(self.ledger.put_row(keys::members(), &members)?)
     }
 
-    /// A learner that has every chunk counts from now on, beside the member that it replaces.
+    /// Admits a learner that has every chunk. From now on it counts alongside the member that it
+    /// replaces.
     pub fn admit(&mut self, admit: &wire::Admit) -> Result<(), Stop> {
         let mut members = self.members()?;
         let candidate = find(&mut members, admit.node)
@@ -85,8 +88,9 @@ impl Applying<'_> {
         Ok(self.ledger.put_row(keys::members(), &members)?)
     }
 
-    /// Whether a majority of the new members has each claimed chunk, and the node that comes has all of them. That one confirmed
-    /// that it has everything, so what the list of missing copies does not name is there.
+    /// Whether a majority of the new members has each claimed chunk, and the joining node has all
+    /// of them. That node has confirmed that it is complete, so it has every chunk that is not on
+    /// the list of missing copies.
     fn have_all_chunks(&mut self, after: &BTreeSet<u64>, coming: u64) -> Result<bool, Stop> {
         let majority = |of: usize| of * 2 > after.len();
         let mut complete = 0;
@@ -127,7 +131,7 @@ impl Applying<'_> {
         }
     }
 
-    /// The change is over: openraft has the new membership.
+    /// Completes the change, once openraft has the new membership.
     pub fn retired(&mut self, retired: &wire::Retired) -> Result<(), Stop> {
         self.check_term(retired.term)?;
         let mut members = self.members()?;
@@ -163,7 +167,7 @@ impl Applying<'_> {
             return Ok(());
         };
         members.members.remove(at);
-        // Only one change is under way at a time: if nobody comes, nobody leaves.
+        // Only one change runs at a time: if no node is joining, none is leaving.
         if !members
             .members
             .iter()

@@ -1,10 +1,12 @@
 //! The list of missing copies: claimed chunks of which a member or learner lacks its copy. Rows `short` and `short of`.
 //!
 //! Always true:
-//! * An item stays until every member that it names has its copy, is no member any more, or the chunks themselves are freed.
-//! * Each node's number of items is counted along, so whether a member has everything is one read.
+//! * An item stays until every member that it lists has its copy or has left the group, or the
+//!   chunks themselves are freed.
+//! * A count of items is maintained per node, so checking whether a member has everything takes one
+//!   read.
 //!
-//! Elsewhere: who puts items on the list (`placement`), who fetches the copies (`repair`).
+//! Elsewhere: adding items to the list (`placement`), fetching the copies (`repair`).
 
 use std::collections::BTreeSet;
 
@@ -70,7 +72,7 @@ impl Applying<'_> {
         Ok(row.map_or(0, |row| row.items))
     }
 
-    /// A member has its copy now, or a node that is no member any more needs none.
+    /// Records that a member now has its copy, or that a former member no longer needs one.
     pub fn missing_copy_done(&mut self, done: &wire::ShortDone) -> Result<(), Stop> {
         let stage = StageId::of_row(done.stage.as_ref())?;
         let key = keys::missing_copies(stage, done.first);
@@ -94,7 +96,7 @@ impl Applying<'_> {
         if short.missing.is_empty() {
             return self.set_missing_copies(stage, done.first, None);
         }
-        // A copy on a node that is no member is not one to fetch from.
+        // A former member is not a source to fetch from.
         if member.is_some() {
             short.have.push(done.node);
             short.have.sort_unstable();

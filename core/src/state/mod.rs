@@ -1,10 +1,11 @@
 //! A group's replicated state and the rules that change it: pure code, without clock, disk or network.
 //!
 //! ```text
-//!   committed entry --> apply(view, entry) --> changed rows + answer + payloads and chunks that may be dropped
+//!   committed entry --> apply(view, entry) --> changed rows + result + payloads and chunks that may be dropped
 //! ```
-//! `apply` lists the kinds of entries; each has its rules in a file of its own. `read` and `list_*` answer readers; `keys`
-//! says under which key a row lies. Nothing here knows an engine, only the trait `View`.
+//! `apply` lists the kinds of entries; each has its rules in a separate file. `read` and `list_*`
+//! serve readers; `keys` defines the row keys. Nothing here depends on an engine, only on the trait
+//! `View`.
 
 mod allowance;
 pub mod answer;

@@ -6,12 +6,15 @@
 //!                       +---------------------------------^
 //! ```
 //! Always true:
-//! * An id belongs to the disk that joined under it, for ever. Another disk is refused, also after the first one is gone.
-//! * Every change of a row raises its revision, and applies only if its author saw the present one.
-//! * A node that replaces a removed one takes its seat: the same groups are placed on it, and no others move.
-//! * A node becomes `gone` while groups are placed on it only by force.
+//! * An ID belongs permanently to the disk that joined with it. Another disk is rejected, even
+//!   after the first one is gone.
+//! * Every change to a row raises its revision, and applies only if its author saw the current one.
+//! * A node that replaces a removed one takes its seat: the same groups are placed on it, and no
+//!   others move.
+//! * A node with groups placed on it can become `gone` only by force.
 //!
-//! Failure this prevents: a node with an empty disk takes its old id, and counts as a holder of copies that it lost.
+//! Failure this prevents: a node with an empty disk reuses its old ID, and counts as a holder of
+//! copies that it lost.
 
 use minikv_proto::row::NodeState;
 use minikv_proto::{entry as wire, row};
@@ -22,11 +25,11 @@ use super::keys;
 use super::ledger::decode;
 use crate::types::content::Malformed;
 
-/// Of a disk, zone or address, in bytes.
+/// The maximum length of a disk ID, zone or address, in bytes.
 const MAX_NAME: usize = 255;
-/// Of a cluster, with group 0.
+/// The maximum number of groups in a cluster, including group 0.
 const MAX_GROUPS: usize = 257;
-/// That ever joined, as far as an entry looks at them.
+/// The maximum number of node rows that an entry reads, including those of removed nodes.
 const MAX_NODES: usize = 900;
 
 impl Applying<'_> {
@@ -66,7 +69,7 @@ impl Applying<'_> {
         Ok(Done::Number(id))
     }
 
-    /// A node that is known tells what has changed. A founder names its disk the first time.
+    /// Updates the details of a known node. A founder registers its disk on the first call.
     fn rejoin(&mut self, known: row::Node, asked: &row::Node) -> Result<Done, Stop> {
         let id = known.id;
         if known.join != asked.join && !known.join.is_empty() {
@@ -107,7 +110,7 @@ impl Applying<'_> {
         nodes.collect()
     }
 
-    /// The node that this disk is already.
+    /// The node ID that this disk already has.
     fn id_of_disk(&mut self, join: &[u8]) -> Result<Option<u64>, Stop> {
         let known = self.nodes()?.into_iter().find(|node| node.join == join);
         Ok(known.map(|node| node.id))

@@ -5,16 +5,17 @@
 //! memberships count.
 //!
 //! Always true:
-//! * Every chunk that a version, part or intent refers to is on a majority of the members, before and after the change under
-//!   way.
-//! * A member or learner that has not fsynced a claimed chunk is on the list of missing copies, also one that is to leave.
-//! * A member's word counts only within its *life*: the time since the entry that brought it in (`Member.since_index`). A node
-//!   that left and came back has removed its copies.
+//! * Every chunk that a version, part or intent refers to is on a majority of the members, both
+//!   before and after any change in progress.
+//! * A member or learner that has not fsynced a claimed chunk is on the list of missing copies,
+//!   even if it is about to leave.
+//! * A member's acknowledgment counts only within its *life*: the time since the entry that added
+//!   it (`Member.since_index`). A node that left and came back has removed its copies.
 //!
-//! Failures this prevents: a claim counts a copy on a member that has just left, or one that a member removed when it left
-//! before. The next crash then loses the chunk.
+//! Failures this prevents: a claim counts a copy on a member that has just left, or one that a
+//! member removed when it left earlier. The next crash then loses the chunk.
 //!
-//! Elsewhere: how a member knows its life (`chunk::receive`), who fetches missing copies (`repair`).
+//! Elsewhere: how a member knows its life (`chunk::receive`), fetching missing copies (`repair`).
 
 use std::collections::BTreeSet;
 
@@ -33,18 +34,18 @@ use crate::types::content::{ChunkRun, Holders, Malformed};
 
 /// In bytes.
 const MAX_CHUNK: u32 = 4 << 20;
-/// A claim lists who holds its chunks by runs of chunks that the same members hold: at most so many.
+/// A claim lists its chunks as runs that have the same holders. This is the maximum number of runs.
 pub(crate) const MAX_COPY_RUNS: usize = 16;
 
 /// The members that keep a group's chunks, as claims count them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ChunkMembers {
-    /// Before the change under way.
+    /// The members before any change in progress.
     old: BTreeSet<u64>,
-    /// After it.
+    /// The members after it.
     new: BTreeSet<u64>,
-    /// Who should have every chunk, with the life of each. Learners too, because they will count; and a member that is to leave,
-    /// because it stays if the change is cancelled.
+    /// The nodes that should have every chunk, with the life of each. Includes learners, because
+    /// they will count, and a retiring member, because it stays if the change is canceled.
     all: Holders,
 }
 
@@ -194,7 +195,7 @@ impl Applying<'_> {
         })
     }
 
-    /// Ends a stage without a claim. Nobody can be reading its chunks, so they need not wait on the free list.
+    /// Ends a stage without a claim. Its chunks can have no readers, so they skip the free list.
     pub fn end_stage(&mut self, place: (VShard, StageId), stage: &row::Stage) -> Result<(), Stop> {
         let (vshard, id) = place;
         self.ledger.delete(keys::stage(vshard, id))?;
@@ -218,7 +219,7 @@ impl Applying<'_> {
     }
 }
 
-/// The room that a stage reserves.
+/// The quota that a stage reserves.
 pub(super) fn stage_room(stage: &row::Stage, sign: i64) -> Delta {
     Delta::reserve(
         sign * stage.reserved as i64,
@@ -259,7 +260,7 @@ impl ChunkMembers {
     }
 }
 
-/// The planted bug: a stage that ended can still be claimed. It holds no room any more.
+/// The planted bug: a stage that has ended can still be claimed. It no longer reserves any quota.
 #[cfg(feature = "planted")]
 fn ended_stage() -> row::Stage {
     row::Stage {

@@ -1,14 +1,16 @@
-//! A participant's part of a transaction over several groups: intents are laid, then applied or removed.
+//! A participant's part of a transaction across several groups: intents are written, then applied
+//! or removed.
 //!
-//! An intent lies in the row of its key, one per key. It holds everything that the commit needs: the finished version with its
-//! sequence, its bytes (this entry's payload, or a stage that the transaction holds) and its room. So a commit cannot fail.
+//! An intent is stored in its key's row, one per key. It holds everything that the commit needs:
+//! the finished version with its sequence number, its data (this entry's payload, or a stage that
+//! the transaction holds) and its quota reservation. So a commit cannot fail.
 //!
 //! Always true:
-//! * Nobody changes a key with an intent until its transaction is decided.
-//! * A prepared part is finished exactly once. Finishing one that is not there changes nothing.
-//! * A `prepare` carries a session, so a copy that comes after the end changes nothing. Otherwise such a copy would lay its
-//!   intent anew while the coordinator's record still says committed, and the next one to meet it would write an old version
-//!   over a newer one.
+//! * A key with an intent does not change until its transaction is decided.
+//! * A prepared part is finished exactly once. Finishing one that does not exist changes nothing.
+//! * A `prepare` carries a session, so a duplicate that arrives after the end changes nothing.
+//!   Otherwise it would write its intent again while the coordinator's record still says committed,
+//!   and the next request to find it would write an old version over a newer one.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +45,7 @@ impl Applying<'_> {
         Ok(Done::Transacted(self.prepare_part(&txn, part)?))
     }
 
-    /// Lays the intents of one part. Answers the versions that its writes will make.
+    /// Writes the intents of one part. Returns the versions that its writes will create.
     pub fn prepare_part(
         &mut self,
         txn: &TxnRef,
@@ -127,7 +129,7 @@ impl Applying<'_> {
         Ok(())
     }
 
-    /// The version that a commit will install. Its bytes and room are held from now on.
+    /// The version that a commit will install. Its data and quota are reserved from now on.
     fn intended_put(
         &mut self,
         place: &Place,
@@ -257,7 +259,8 @@ impl Applying<'_> {
 
     /// The bucket must be empty in this group. From now on nothing is written to it until the decision.
     ///
-    /// Open uploads need not end here: after the decision their parts and Complete find no bucket, and the leader has them expire.
+    /// Open uploads need not end here: after the decision their parts and Complete find no bucket,
+    /// and the leader expires them.
     fn prepare_close(
         &mut self,
         id: BucketId,

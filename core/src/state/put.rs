@@ -8,11 +8,11 @@ use super::conditions;
 use super::timer::check_ttl;
 use crate::types::content::Malformed;
 
-/// Of a version or upload, in bytes.
+/// The maximum metadata size of a version or upload, in bytes.
 pub(super) const MAX_META: usize = 16 << 10;
 /// In bytes: ten of the longest tags that S3 allows.
 pub(super) const MAX_TAGS: usize = 16 << 10;
-/// Of an object or reservation: 64 TiB. Sums of many still fit into 64 bits.
+/// The maximum size of an object or reservation: 64 TiB. Sums of many still fit into 64 bits.
 pub(super) const MAX_SIZE: u64 = 1 << 46;
 
 impl Applying<'_> {
@@ -30,7 +30,7 @@ impl Applying<'_> {
     }
 }
 
-/// What the gateway says about a version, if it keeps the limits.
+/// The gateway's description of a version, if it is within the limits.
 pub(super) fn checked(version: Option<&wire::NewVersion>) -> Result<&wire::NewVersion, Malformed> {
     let version = version.ok_or(Malformed("no version"))?;
     check_ttl(version.ttl_ms)?;

@@ -48,12 +48,12 @@ pub fn bucket_name(bucket: BucketId) -> Bytes {
     Key::new(SPACE, BUCKET_NAME, 8).u64(bucket.0).done()
 }
 
-/// A change of facts that some groups have not confirmed.
+/// A bucket state change that some groups have not confirmed.
 pub fn push(bucket: BucketId) -> Bytes {
     Key::new(SPACE, PUSH, 8).u64(bucket.0).done()
 }
 
-/// All unfinished changes of facts.
+/// All unconfirmed bucket state changes.
 pub fn pushes() -> KeyRange {
     Key::new(SPACE, PUSH, 0).range()
 }
@@ -156,7 +156,7 @@ pub fn identity() -> Bytes {
     Key::new(SPACE, IDENTITY, 0).done()
 }
 
-/// The limit of an account, and how its room was last dealt out.
+/// An account's quota and its last allocation.
 pub fn deal(account: AccountId) -> Bytes {
     let (kind, id) = match account {
         AccountId::Tenant(id) => (0, id.0),

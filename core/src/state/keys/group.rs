@@ -30,17 +30,17 @@ pub fn the_group() -> Bytes {
     Key::new(SPACE, GROUP, 0).done()
 }
 
-/// A vshard that the group owns.
+/// A shard that the group owns.
 pub fn vshard(vshard: VShard) -> Bytes {
     Key::new(SPACE, VSHARD, 1).u8(vshard.0).done()
 }
 
-/// All vshards that the group owns.
+/// All shards that the group owns.
 pub fn vshards() -> KeyRange {
     Key::new(SPACE, VSHARD, 0).range()
 }
 
-/// The vshard of a `vshard` row.
+/// The shard of a `vshard` row.
 pub fn parse_vshard(row_key: &[u8]) -> Option<VShard> {
     match group_fields(row_key, VSHARD)? {
         [vshard] => Some(VShard(*vshard)),
@@ -121,7 +121,7 @@ pub fn results(session: u64) -> KeyRange {
     Key::new(SPACE, RESULT, 8).u64(session).range()
 }
 
-/// What the group knows of a bucket.
+/// The group's row for a bucket.
 pub fn bucket(bucket: BucketId) -> Bytes {
     Key::new(SPACE, BUCKET, 8).u64(bucket.0).done()
 }
@@ -138,7 +138,7 @@ pub fn parse_bucket(row_key: &[u8]) -> Option<BucketId> {
     )))
 }
 
-/// What the group knows of a tenant.
+/// The group's row for a tenant.
 pub fn tenant(tenant: TenantId) -> Bytes {
     Key::new(SPACE, TENANT, 8).u64(tenant.0).done()
 }
@@ -205,8 +205,8 @@ pub fn prepareds() -> KeyRange {
     Key::new(SPACE, PREPARED, 0).range()
 }
 
-/// How many contents refer to a payload. It is a row of the group, because the pieces of one transaction may lie in several
-/// vshards.
+/// How many contents refer to a payload. It is a group-level row, because the pieces of one
+/// transaction may be in several shards.
 pub fn share_of_payload(payload: PayloadId) -> Bytes {
     Key::new(SPACE, SHARE, 18)
         .u16(payload.group.0)
@@ -230,7 +230,7 @@ pub fn parse_timer(row_key: &[u8]) -> Option<(u64, u32)> {
     parse_item(group_fields(row_key, TIMER)?)
 }
 
-/// Which changes the group keeps.
+/// The settings and bounds of the group's change feed.
 pub fn feed() -> Bytes {
     Key::new(SPACE, FEED, 0).done()
 }

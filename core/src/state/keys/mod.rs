@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   space (u16)  kind (u8)  fields ...
-//!   0x00VV       objects of vshard VV: everything of a key moves with its vshard
+//!   0x00VV       objects of shard VV: all rows of a key move with its shard
 //!   0x0100       the group's own rows
 //!   0x0200       the directory (group 0 only)
 //! ```
@@ -11,7 +11,7 @@
 //!
 //! Always true:
 //! * The order of row keys is the order of (bucket, object key, newest version first), so a listing is one scan.
-//! * A row key is parsed into exactly what it was made of, or not at all.
+//! * A row key either parses into exactly the fields that it was built from, or not at all.
 //!
 //! Elsewhere: what a row holds (`row.proto`, docs/formats/keys.md).
 
@@ -30,7 +30,7 @@ pub use object::*;
 pub const GROUP_SPACE: u16 = 0x0100;
 pub const DIRECTORY_SPACE: u16 = 0x0200;
 
-/// How rows name an upload (see `UploadId`).
+/// An upload's ID as stored in rows (see `UploadId`).
 pub type UploadName = [u8; 16];
 
 /// A range of row keys, `from <= key < to`.
@@ -158,7 +158,7 @@ pub fn all_of_vshard(vshard: VShard) -> KeyRange {
     }
 }
 
-/// What follows space and kind, in a vshard's space.
+/// The fields after space and kind, in a shard's space.
 fn fields(row_key: &[u8], kind: u8) -> Option<&[u8]> {
     match row_key {
         [0, _, k, rest @ ..] if *k == kind => Some(rest),
@@ -166,7 +166,7 @@ fn fields(row_key: &[u8], kind: u8) -> Option<&[u8]> {
     }
 }
 
-/// What follows space and kind, in the group's space.
+/// The fields after space and kind, in the group's space.
 fn group_fields(row_key: &[u8], kind: u8) -> Option<&[u8]> {
     match row_key {
         [1, 0, k, rest @ ..] if *k == kind => Some(rest),
@@ -218,7 +218,7 @@ mod tests {
     const B: BucketId = BucketId(5);
 
     proptest! {
-        /// A listing is one scan: rows lie in the order of their keys, whatever bytes these have.
+        /// A listing is one scan: rows sort like their object keys, whatever bytes those contain.
         #[test]
         fn row_keys_sort_as_object_keys_do(
             a in proptest::collection::vec(prop_oneof![Just(0u8), Just(1), Just(0xFF), any::<u8>()], 0..6),
@@ -234,7 +234,7 @@ mod tests {
         }
 
         #[test]
-        fn a_row_key_is_read_back_into_what_it_was_made_of(
+        fn row_key_round_trips(
             key in proptest::collection::vec(any::<u8>(), 0..40), seq in any::<u64>(), upload in any::<[u8; 16]>(),
         ) {
             let bytes = Bytes::from(key.clone());
@@ -244,9 +244,9 @@ mod tests {
             prop_assert_eq!(parse_current(&older(V, B, &key, seq)), None);
         }
 
-        /// Foreign bytes are no key; nothing panics on them.
+        /// The parsers do not panic on arbitrary bytes.
         #[test]
-        fn foreign_bytes_are_no_key(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
+        fn parsers_do_not_panic_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
             let _ = (parse_current(&bytes), parse_older(&bytes), parse_open_upload(&bytes), parse_part(&bytes));
             let _ = (parse_stage(&bytes), parse_missing_copies(&bytes), parse_session(&bytes), parse_free(&bytes));
             let _ = parse_change(&bytes);

@@ -1,4 +1,4 @@
-//! Keys in a vshard's space: everything of an object moves with its vshard.
+//! Keys in a shard's space. All rows of an object move with its shard.
 
 use bytes::Bytes;
 
@@ -104,7 +104,7 @@ pub fn open_uploads(vshard: VShard, bucket: BucketId, prefix: &[u8]) -> KeyRange
         .range()
 }
 
-/// The open uploads of a vshard.
+/// The open uploads of a shard.
 pub fn all_open_uploads(vshard: VShard) -> KeyRange {
     Key::of(vshard, OPEN_UPLOAD, 0).range()
 }
@@ -123,7 +123,7 @@ pub fn parse_open_upload(row_key: &[u8]) -> Option<(BucketId, Bytes, UploadName)
     Some((bucket, key, rest.try_into().ok()?))
 }
 
-/// The changing half of an upload.
+/// The mutable part of an upload.
 pub fn upload(vshard: VShard, upload: &UploadName) -> Bytes {
     Key::of(vshard, UPLOAD, 16).raw(upload).done()
 }

@@ -1,7 +1,8 @@
-//! Reading the feed of changes of one group.
+//! Reads the change feed of one group.
 //!
-//! Always true: a page has every change from where it begins to where it ends, or the answer is another one. It does not matter how old
-//! the view is: rows of the feed are never added behind one that is there.
+//! Always true: a page has every change between its start and its end; otherwise no page is
+//! returned. The age of the view does not matter, because feed rows are never inserted before an
+//! existing one.
 
 use minikv_proto::row;
 use row::{ChangeCause as CauseRow, ChangeKind as KindRow, Uncovered};
@@ -14,29 +15,29 @@ use crate::state::ledger::{damaged, decode};
 use crate::types::content::Malformed;
 use crate::types::{ChangeCause, ChangeFilter, ChangeKind, FeedPosition, KeyChange, Revision};
 
-/// Rows that one page looks at, whether they are asked for or not.
+/// Rows that one page scans, whether or not they match the filter.
 const MAX_SCANNED: usize = 2_000;
 
 /// Changes of one group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FeedPage {
     pub changes: Vec<KeyChange>,
-    /// Behind everything that was looked at.
+    /// The position after the last scanned row.
     pub next: FeedPosition,
-    /// Behind everything that is there.
+    /// The position after the newest change.
     pub end: FeedPosition,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FeedRead {
     Page(FeedPage),
-    /// Changes from there on are gone.
+    /// The changes at that position are no longer retained.
     TooOld,
     /// This view ends before that position.
     Behind,
 }
 
-/// The feed, and the position behind its newest change. `None`: the group keeps no changes.
+/// The feed, and the position after its newest change. `None` if the group has no feed.
 fn feed(view: &dyn View) -> Result<Option<(row::Feed, FeedPosition)>, EngineError> {
     let Some(feed) = row::<row::Feed>(view, &keys::feed())? else {
         return Ok(None);
@@ -49,7 +50,7 @@ fn feed(view: &dyn View) -> Result<Option<(row::Feed, FeedPosition)>, EngineErro
     Ok(Some((feed, end)))
 }
 
-/// Behind the newest change. `None`: the group keeps no changes.
+/// The position after the newest change. `None` if the group has no feed.
 pub fn end_of_feed(view: &dyn View) -> Result<Option<FeedPosition>, EngineError> {
     Ok(feed(view)?.map(|(_, end)| end))
 }
@@ -71,7 +72,7 @@ pub fn changes(
     let Some((feed, end)) = feed(view)? else {
         return Ok(FeedRead::Behind);
     };
-    // A reader from before the group was there has seen nothing of any incarnation.
+    // A reader that started before the group existed has seen nothing of any incarnation.
     let is_new = from == FeedPosition::default();
     if from.index < feed.whole_from || (from.incarnation < end.incarnation && !is_new) {
         return Ok(FeedRead::TooOld);
