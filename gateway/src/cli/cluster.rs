@@ -129,7 +129,7 @@ pub async fn run(args: ClusterArgs, output: Output) -> Result<(), Failure> {
         What::Upgrade { target } => {
             let call = Call::new(Method::POST).path(&format!("{PATH}/upgrade"));
             let done: serde_json::Value = ask(&target, call).await?;
-            let text = format!("the cluster has version {}", done["cluster_version"]);
+            let text = format!("the cluster version is now {}", done["cluster_version"]);
             output.answer(|| text, || done)
         }
         What::Replicas { copies, target } => {
@@ -159,7 +159,7 @@ async fn change(args: NodeArgs, what: &str, force: bool, output: Output) -> Resu
         "drain" => {
             format!("draining node {node}; minikv cluster status shows when it can be removed")
         }
-        "undrain" => format!("node {node} keeps its data"),
+        "undrain" => format!("canceled the drain of node {node}"),
         _ => format!("removed node {node} from the cluster"),
     };
     output.answer(|| text, || json)

@@ -1,8 +1,9 @@
 //! `minikv get`: writes an object to a file or standard output.
 //!
 //! Always true:
-//! * a file appears under its name only after every byte has arrived with the right checksum (written beside, then renamed);
-//! * a failure leaves the old file as it was.
+//! * a file appears under its name only after every byte has arrived with the right checksum (a
+//!   temporary file is renamed);
+//! * a failure leaves the old file unchanged.
 
 use std::fs::File;
 use std::io::Write;
@@ -46,7 +47,7 @@ pub async fn run(args: GetArgs, output: Output) -> Result<(), Failure> {
     let file = args.file.as_deref().filter(|path| *path != Path::new("-"));
     if output.json && file.is_none() {
         return Err(
-            Failure::new(Exit::Usage, "with --json the object needs a file to go to")
+            Failure::new(Exit::Usage, "--json requires an output file")
                 .fix(format!("minikv get --json {} FILE", args.object)),
         );
     }
@@ -135,7 +136,7 @@ pub(super) async fn into_file(
     done
 }
 
-/// Returns the number of bytes. An error names `to`.
+/// Returns the number of bytes copied. `to` describes the destination in errors.
 async fn copy(
     client: &Client,
     headers: &HeaderMap,
@@ -163,13 +164,14 @@ async fn copy(
     }
     out.flush()
         .map_err(|cause| Failure::io(format!("cannot write to {to}"), &cause))?;
-    // A partial answer has the checksum of the whole object, and a multipart upload may have a checksum of checksums.
+    // A range response carries the checksum of the whole object, and a multipart upload may have a
+    // composite checksum.
     if let (Some(expected), None) = (text("x-amz-checksum-crc64nvme"), text("content-range")) {
         let got = base64::engine::general_purpose::STANDARD.encode(digest.finalize().to_be_bytes());
         if text("x-amz-checksum-type") != Some("COMPOSITE") && got != expected {
             return Err(Failure::new(
                 Exit::Failure,
-                format!("the download is damaged: its CRC64NVME is {got}, not {expected}"),
+                format!("the download is corrupt: its CRC64NVME is {got}, expected {expected}"),
             ));
         }
     }

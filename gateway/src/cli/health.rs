@@ -1,4 +1,5 @@
-//! `minikv health`: asks `/readyz`. It needs no keys, so that containers can use it: `HEALTHCHECK ["/minikv", "health"]`.
+//! `minikv health`: queries `/readyz`. It needs no keys, so containers can use it:
+//! `HEALTHCHECK ["/minikv", "health"]`.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ pub struct HealthArgs {
     target: TargetArgs,
 }
 
-/// Ends with exit code 0 when the server is ready, with 6 otherwise.
+/// Exits with code 0 if the server is ready, and 6 otherwise.
 pub async fn run(args: HealthArgs, output: Output) -> Result<(), Failure> {
     let target = Target::find(
         &args.target,
@@ -38,7 +39,7 @@ pub async fn run(args: HealthArgs, output: Output) -> Result<(), Failure> {
         .map_err(|_| {
             Failure::new(
                 Exit::Unavailable,
-                format!("no answer within {} s", args.timeout),
+                format!("no response within {} s", args.timeout),
             )
         })??;
     let text = String::from_utf8_lossy(&text).into_owned();

@@ -1,4 +1,4 @@
-//! What the commands for tenants, users, access keys and policies share.
+//! Helpers shared by the tenant, user, access key and policy commands.
 
 use bytes::Bytes;
 use clap::Args;
@@ -25,7 +25,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// A request about this tenant. `path`: the parts that follow `/admin/v1/`.
+    /// Builds a request for this tenant. `path` holds the segments after `/admin/v1/`.
     pub fn call(&self, method: Method, path: &[&str]) -> Call {
         let call = Call::new(method).path("/admin/v1");
         let call = path.iter().fold(call, |call, part| call.part(part));
@@ -35,7 +35,7 @@ impl Place {
         }
     }
 
-    /// Sends a change. It is sent once: the second time it would be refused as done already.
+    /// Sends a change without retries, because a repeat would be rejected as already done.
     pub async fn change<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
         ask(&self.target, call.once()).await
     }

@@ -7,7 +7,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::exit::{Exit, Failure};
 
-/// Drops the work at the first signal. `fix` says how to go on then.
+/// Cancels the work on the first signal. `fix` tells the user how to continue.
 pub async fn until_stopped<T>(
     work: impl Future<Output = Result<T, Failure>>,
     fix: &str,
@@ -23,7 +23,7 @@ pub async fn until_stopped<T>(
 async fn comes(kind: SignalKind) {
     match signal(kind) {
         Ok(mut signals) => _ = signals.recv().await,
-        // It ends the process, as without this.
+        // Without a handler, the signal ends the process as usual.
         Err(_) => std::future::pending().await,
     }
 }

@@ -79,7 +79,7 @@ pub fn run(args: &KeyArgs, output: Output) -> Result<(), Failure> {
             let path = place.path()?;
             keyring::read(&path).map_err(failed)?.ok_or_else(|| {
                 Failure::new(Exit::NotFound, format!("no key ring {}", path.display()))
-                    .fix("start a server there first, or name another one: --data-dir DIR, --keyring FILE")
+                    .fix("start a server there first, or specify another location: --data-dir DIR or --keyring FILE")
             })?
         }
         What::Add { name, place } => keyring::change(&place.path()?, |ring| match ring {
@@ -101,7 +101,7 @@ pub fn run(args: &KeyArgs, output: Output) -> Result<(), Failure> {
 fn text(ring: &KeyRing) -> String {
     let line = |key: &NamedKey| {
         let current = if key.name == ring.current_name() {
-            "  (guards SSE-S3)"
+            "  (used for SSE-S3)"
         } else {
             ""
         };

@@ -2,7 +2,7 @@
 //!
 //! Always true:
 //! * `minikv` alone is `minikv server`;
-//! * answers go to standard output, errors to standard error; `--json` makes both machine-readable;
+//! * results go to standard output, errors to standard error; `--json` makes both machine-readable;
 //! * exit codes are those of `exit::Exit`;
 //! * names of commands, flags, variables and JSON fields are a contract (test `names`).
 
@@ -256,7 +256,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// `minikv minio server DIR` is `minikv server DIR`: MinIO's image takes the program's name, and compose files have it in `command`.
+/// Treats `minikv minio server DIR` as `minikv server DIR`. MinIO's image accepts the program name,
+/// so compose files have it in `command`.
 fn as_for_minikv(mut words: Vec<OsString>) -> Vec<OsString> {
     if words.iter().skip(1).take(2).eq(["minio", "server"]) {
         words.remove(1);
@@ -352,9 +353,9 @@ mod tests {
         }
     }
 
-    /// Only a command of MinIO's loses a word.
+    /// The word is removed only from a MinIO command.
     #[test]
-    fn the_command_of_a_minio_container_starts_a_server() {
+    fn minio_container_command_starts_a_server() {
         let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
         let theirs = "minikv minio server /data --address :9000";
         assert_eq!(
@@ -368,7 +369,7 @@ mod tests {
 
     /// `minikv --data-dir x` and `minikv server --data-dir x` are the same.
     #[test]
-    fn no_subcommand_is_server() {
+    fn no_subcommand_starts_the_server() {
         let alone = Cli::try_parse_from(["minikv", "--data-dir", "/x", "--fsync=never"]).unwrap();
         let named =
             Cli::try_parse_from(["minikv", "server", "--data-dir", "/x", "--fsync", "never"])

@@ -1,4 +1,4 @@
-//! `minikv target`: the servers elsewhere to which a store sends events.
+//! `minikv target`: the external servers that a store sends events to.
 
 use std::path::PathBuf;
 
@@ -94,7 +94,7 @@ pub async fn run(args: NotifyTargetArgs, output: Output) -> Result<(), Failure> 
             let done: Value = ask(&target, call).await?;
             let word = done["done"].as_str().unwrap_or("defined").to_owned();
             output.answer(
-                || format!("{word} target {name}; rules name it as arn:minikv:sqs::{name}:webhook\ntenants that may use it: {users}"),
+                || format!("{word} target {name}; rules refer to it as arn:minikv:sqs::{name}:webhook\ntenants that may use it: {users}"),
                 || done,
             )
         }
@@ -119,7 +119,7 @@ pub async fn run(args: NotifyTargetArgs, output: Output) -> Result<(), Failure> 
         What::Test { name, target } => {
             let call = call(Method::POST, &name).part("test");
             let done: Value = ask(&target, call.once()).await?;
-            output.answer(|| format!("{name} has taken a test event"), || done)
+            output.answer(|| format!("{name} accepted a test event"), || done)
         }
         What::Delete {
             name,
@@ -136,7 +136,7 @@ pub async fn run(args: NotifyTargetArgs, output: Output) -> Result<(), Failure> 
     }
 }
 
-/// The tenants that may use a target or a site, for people.
+/// Formats the tenants that may use a target or a site.
 pub fn allowed_tenants(tenants: &[String]) -> String {
     if tenants.is_empty() {
         "(all)".to_owned()
@@ -145,12 +145,12 @@ pub fn allowed_tenants(tenants: &[String]) -> String {
     }
 }
 
-/// In words.
+/// Describes a target's state.
 fn state(target: &TargetLine) -> String {
     let mut notes = Vec::new();
     if let Some(error) = &target.error {
         notes.push(match &target.waiting_since {
-            Some(since) => format!("events wait since {}: {error}", to_the_second(since)),
+            Some(since) => format!("events queued since {}: {error}", to_the_second(since)),
             None => error.clone(),
         });
     }
@@ -162,7 +162,7 @@ fn state(target: &TargetLine) -> String {
     }
     if let Some(last) = &target.last_gap {
         notes.push(format!(
-            "events were lost {} times, last at {}: it was away for too long",
+            "events were lost {} times, last at {}: the target was offline for too long",
             target.gaps,
             to_the_second(last)
         ));

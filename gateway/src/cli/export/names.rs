@@ -1,11 +1,11 @@
-//! Which file an object becomes.
+//! Maps object keys to file paths.
 //!
 //! ```text
-//!   2026/a.jpg      2026/a.jpg           a// (ends so)   a/%/%
+//!   2026/a.jpg      2026/a.jpg           a// (trailing)  a/%/%
 //!   100%            100%25               ../x            %2E%2E/x
-//!   a, beside a/b   a%                   a name that no file system takes: its beginning, %~ and a hash
+//!   a, beside a/b   a%                   a name that is too long: its prefix, %~ and a hash
 //! ```
-//! Always true: two keys never become one file, and none lies outside of the directory.
+//! Always true: two keys never map to the same file, and no file is outside the export directory.
 
 use std::fs;
 use std::io;
@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 
 use crate::object::etag::hex;
 
-/// In bytes. Usual file systems take 255, and a file has a longer name while it is written.
+/// In bytes. Common file systems allow 255, and a file has a longer name while it is being written.
 const MAX_NAME: usize = 230;
 
 /// The name of a file or directory for a part of a key.
@@ -42,19 +42,20 @@ fn name(part: &str) -> String {
     }
 }
 
-/// Below the directory of the export.
+/// The path of a key, relative to the export directory.
 pub fn path(key: &str) -> PathBuf {
     key.split('/').map(name).collect()
 }
 
-/// The same name for a file whose own name a directory has.
+/// The alternative name for a file whose name is taken by a directory.
 fn beside_directory(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push("%");
     path.with_file_name(name)
 }
 
-/// Makes the directories of a file, and returns where it is to lie. A file in the way, whose key is the beginning of this one, moves.
+/// Creates a file's parent directories and returns its final path. A file that is in the way,
+/// because its key is a prefix of this one, is renamed.
 pub fn make_place(dir: &Path, path: &Path) -> io::Result<PathBuf> {
     let mut above = dir.to_owned();
     for part in path.parent().into_iter().flat_map(Path::components) {
@@ -79,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_becomes_the_file_of_that_name() {
+    fn key_maps_to_the_expected_path() {
         for (key, wanted) in [
             ("2026/a b.jpg", "2026/a b.jpg"),
             ("größe", "größe"),
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_are_too_long_are_cut_and_stay_different() {
+    fn long_names_are_truncated_and_stay_distinct() {
         let long = |end: &str| format!("ä{}{end}", "x".repeat(400));
         let (one, other) = (path(&long("1")), path(&long("2")));
         assert_ne!(one, other);
@@ -102,9 +103,9 @@ mod tests {
         assert!(name(&format!("{}ä", "x".repeat(MAX_NAME - 19))).is_char_boundary(10));
     }
 
-    /// A file system has a file or a directory of a name; a bucket may have both.
+    /// In a file system, a name is either a file or a directory. In a bucket it can be both.
     #[test]
-    fn a_key_that_begins_another_one_keeps_its_content() {
+    fn key_that_is_a_prefix_of_another_keeps_its_content() {
         for keys in [["a", "a/b", "a/b/c"], ["a/b/c", "a/b", "a"]] {
             let dir = tempfile::tempdir().unwrap();
             for key in keys {

@@ -1,6 +1,7 @@
-//! `--stopped`: opens the data directory of a server that does not run, and says what may be missing from it.
+//! `--stopped`: opens the data directory of a stopped server, and reports what may be missing from
+//! it.
 //!
-//! Elsewhere: how it is read without a change (`serve::stopped`).
+//! Elsewhere: reading it without modifying it (`serve::stopped`).
 
 use crate::cli::exit::{Exit, Failure, chain};
 use crate::cli::output::Output;
@@ -9,7 +10,7 @@ use crate::config::sources::Given;
 use crate::config::{Environment, Secret, load};
 use crate::serve::stopped::{self, Stopped, StoppedError};
 
-/// Address and keys are those of the directory, whatever the environment says.
+/// The address and keys come from the data directory, regardless of the environment.
 pub async fn open(
     args: &TargetArgs,
     environment: &Environment,
@@ -22,8 +23,8 @@ pub async fn open(
     let stopped = stopped::serve(&loaded).await.map_err(failure)?;
     if stopped.has_peers {
         output.hint(
-            "this is a node of a cluster: what the others have written since it stopped is not in it",
-            "the same command without --stopped, against a node that runs",
+            "this node is part of a cluster: the export does not include data written since it stopped",
+            "run the same command without --stopped against a running node",
         );
     }
     for loss in &stopped.losses {
@@ -50,11 +51,11 @@ fn failure(error: StoppedError) -> Failure {
     let failed = |exit| Failure::new(exit, chain(&error));
     match error {
         StoppedError::NoStore(_) => {
-            failed(Exit::NotFound).fix("name the server's data directory: --data-dir DIR")
+            failed(Exit::NotFound).fix("specify the server's data directory: --data-dir DIR")
         }
-        StoppedError::Running { .. } => failed(Exit::Precondition).fix("leave out --stopped"),
+        StoppedError::Running { .. } => failed(Exit::Precondition).fix("omit --stopped"),
         StoppedError::Partial(_) | StoppedError::NeedsOthers(_) => failed(Exit::Unavailable).fix(
-            "start the nodes that are left, and export from one of them; without a majority, first: minikv cluster recover --lost NODE,...",
+            "start the remaining nodes and export from one of them; if they are not a majority, first run: minikv cluster recover --lost NODE,...",
         ),
         StoppedError::Recover(_) | StoppedError::Serve(_) => failed(Exit::Failure),
     }

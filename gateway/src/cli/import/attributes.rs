@@ -1,9 +1,12 @@
-//! Reads what can change about a version without changing its ETag or date: tags, retention and legal hold.
+//! Reads the attributes of a version that can change without affecting its ETag or date: tags,
+//! retention and legal hold.
 //!
-//! S3 omits their headers if the access key may not read them, so a missing header proves nothing. Permissions can differ by prefix, so
-//! each version is asked for what its headers do not show.
+//! S3 omits their headers if the access key may not read them, so a missing header proves nothing.
+//! Permissions can differ by prefix, so any attribute that a version's headers do not show is
+//! requested separately.
 //!
-//! Always true: an attribute that could not be read is `None`, never empty, and is counted in the report.
+//! Always true: an attribute that could not be read is `None`, never empty, and is counted in the
+//! report.
 
 use std::cell::Cell;
 
@@ -20,7 +23,7 @@ use crate::object::{dates, replica};
 use crate::outbound::xml::Element;
 
 const MAX_DOCUMENT_BYTES: usize = 64 << 10;
-/// Root elements of the responses. Stores differ in what they call them.
+/// Root elements of the responses. Their names vary between stores.
 const DOCUMENTS: [&str; 5] = [
     "Tagging",
     "Retention",
@@ -77,14 +80,14 @@ pub struct Retention {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Attributes {
     pub tags: Option<TagSet>,
-    /// A retention that has ended counts as none.
+    /// An expired retention counts as no retention.
     pub retention: Option<Option<Retention>>,
     /// The inner `None`: a hold was never set. `Some(false)`: it was released.
     pub hold: Option<Option<bool>>,
 }
 
 impl Attributes {
-    /// The headers of a write that stores them.
+    /// Adds the headers that set these attributes in a write.
     pub fn add_to(&self, out: &mut HeaderMap) {
         if let Some(tags) = self.tags.as_ref().filter(|tags| !tags.is_empty()) {
             let pairs = tags
@@ -134,7 +137,8 @@ fn hold(status: &str) -> Option<bool> {
     (!status.is_empty()).then(|| status.eq_ignore_ascii_case("ON"))
 }
 
-/// Reads the response to GetObjectTagging. The mark of a replica is left out, because the copy is an object of its own.
+/// Parses a GetObjectTagging response. The replica marker is omitted, because the copy is an
+/// independent object.
 pub fn tag_set(tagging: &Element) -> TagSet {
     let tags = tagging.all("TagSet").flat_map(|set| set.all("Tag"));
     let tags = tags.filter(|tag| tag.text_of("Key") != replica::NAME);
@@ -154,7 +158,7 @@ pub fn tag_set(tagging: &Element) -> TagSet {
 pub struct SourceAttributes<'a> {
     source: &'a Client,
     report: &'a Report,
-    /// By `Attribute`: whether the bucket may have it. Others are not asked for.
+    /// Indexed by `Attribute`: whether the bucket may have it. If not, it is never requested.
     possible: [Cell<bool>; 3],
 }
 

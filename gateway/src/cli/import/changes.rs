@@ -1,4 +1,4 @@
-//! Decides what has changed about a version that was copied before and still has the same content. Pure.
+//! Determines what has changed in a previously copied version whose content is the same. No I/O.
 //!
 //! An import keeps no state, so it cannot always tell which side was changed:
 //!
@@ -22,7 +22,8 @@ use crate::object::record::header_text;
 
 /// Pairs versions of the source with their copies. Both lists and the result begin with the newest version.
 ///
-/// A version whose ETag is not found here is paired by position and size. `Compared::is_copy` then confirms the pair.
+/// A version whose ETag is not found at the destination is paired by position and size.
+/// `Compared::is_copy` then confirms the pair.
 pub fn pairs<'a>(source: &'a [Version], here: &'a [Version]) -> Vec<(&'a Version, &'a Version)> {
     let objects = |versions: &'a [Version]| versions.iter().filter(|version| !version.is_marker);
     let here: Vec<&Version> = objects(here).collect();
@@ -111,7 +112,8 @@ impl Compared {
     }
 }
 
-/// Values are compared as text, because earlier versions imported Latin-1 as UTF-8.
+/// Values are compared as text, because copies made by older minikv versions store Latin-1 as
+/// UTF-8.
 fn significant(headers: &HeaderMap) -> BTreeMap<&str, Cow<'_, str>> {
     let all = headers
         .iter()
@@ -135,7 +137,8 @@ pub enum Update {
 }
 
 impl Update {
-    /// What makes `ours` equal to `theirs`, each with whether it may undo something that was set here.
+    /// The updates that make `ours` equal to `theirs`, each with whether it may undo a change made
+    /// at the destination.
     pub fn all(theirs: Attributes, ours: &Attributes) -> Vec<(Update, bool)> {
         let mut updates = Vec::new();
         if let Some(tags) = theirs

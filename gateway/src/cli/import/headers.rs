@@ -1,13 +1,15 @@
-//! From the headers of an object at the source to those of the request that stores it here. Pure.
+//! Maps an object's headers at the source to the headers of the request that stores it at the
+//! destination. No I/O.
 //!
 //! ```text
 //!   Content-*, Cache-Control, Expires, x-amz-meta-*, redirect                 as they are
 //!   storage class                                                            as a label, if we know it
 //!   encrypted by the source                                                  encrypted here (AES256)
 //!   checksum                                                                 checked and kept
-//!   Last-Modified                                                            x-amz-meta-mtime, if there is none
+//!   Last-Modified                                                            x-amz-meta-mtime, if not already set
 //! ```
-//! `mtime` has seconds since 1970 with a fraction. rclone writes and reads it, so its next sync finds nothing to copy.
+//! `mtime` is in fractional seconds since 1970. rclone writes and reads it, so its next sync finds
+//! nothing to copy.
 //!
 //! Elsewhere: tags, retention and legal hold (`attributes`).
 
@@ -41,7 +43,7 @@ pub fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 pub fn to_store(source: &HeaderMap, modified_ms: u64) -> HeaderMap {
     let mut out = HeaderMap::new();
     ContentHeaders::of_request(source).write_to(&mut out);
-    // Some stores keep it, though it was the encoding of the upload alone.
+    // Some stores keep `aws-chunked`, although it applied only to the upload.
     let chunked = |encoding: &&str| encoding.contains("aws-chunked");
     if let Some(encoding) = text(source, "content-encoding").filter(chunked) {
         let own = encoding.split(',').map(str::trim);
@@ -56,11 +58,11 @@ pub fn to_store(source: &HeaderMap, modified_ms: u64) -> HeaderMap {
         let Some(short) = name.as_str().strip_prefix("x-amz-meta-") else {
             continue;
         };
-        // The copy is an object of its own.
+        // The copy is an independent object.
         if short == replica::NAME {
             continue;
         }
-        // Two headers of one name are one value with a comma.
+        // Repeated headers are joined with a comma.
         let values = source.get_all(name).iter();
         let values = values.map(|value| header_text(value.as_bytes()).0);
         let value = metadata::decode(&values.collect::<Vec<_>>().join(","));
@@ -86,7 +88,8 @@ pub fn to_store(source: &HeaderMap, modified_ms: u64) -> HeaderMap {
     out
 }
 
-/// The date of an object. That of the listing is more precise, if it means the same second.
+/// The object's modification time. The listing's value is more precise, and is used if it falls in
+/// the same second.
 pub fn modified_ms(source: &HeaderMap, listed_ms: u64) -> u64 {
     match text(source, "last-modified").and_then(dates::parse_http_date) {
         Some(seconds) if seconds != listed_ms / 1_000 => seconds * 1_000,
@@ -94,12 +97,13 @@ pub fn modified_ms(source: &HeaderMap, listed_ms: u64) -> u64 {
     }
 }
 
-/// Whether we have this storage class as a label. Objects of others become STANDARD.
+/// Whether minikv supports this storage class as a label. Objects of other classes become STANDARD.
 pub fn is_known_class(class: &str) -> bool {
     Labels::new(Some(class), None).is_ok()
 }
 
-/// The checksum of the whole object: header and value. A checksum of checksums (`…-3`) belongs to the parts of an upload.
+/// The checksum of the whole object: header and value. A composite checksum (`…-3`) covers the
+/// parts of an upload instead.
 pub fn checksum(source: &HeaderMap) -> Option<(HeaderName, HeaderValue)> {
     let is_whole = |value: &HeaderValue| {
         text(source, CHECKSUM_TYPE) != Some("COMPOSITE") && !value.as_bytes().contains(&b'-')
@@ -129,7 +133,7 @@ fn is_checksum(name: &HeaderName) -> bool {
     name.as_str().starts_with(CHECKSUM) && name.as_str() != CHECKSUM_TYPE
 }
 
-/// What decides when two versions of a key differ.
+/// Extracts the information that decides between two differing versions of a key.
 pub fn dated(headers: &HeaderMap) -> Dated {
     Dated {
         mtime_ms: text(headers, MTIME).and_then(read_mtime),
@@ -137,14 +141,14 @@ pub fn dated(headers: &HeaderMap) -> Dated {
     }
 }
 
-/// Whether the ETag is no MD5 of the bytes.
+/// Whether the ETag is not an MD5 of the content.
 pub fn has_opaque_etag(headers: &HeaderMap) -> bool {
     text(headers, ENCRYPTION).is_some_and(|how| how != "AES256")
         || headers.contains_key(CUSTOMER_KEY)
 }
 
 pub fn put(out: &mut HeaderMap, name: &'static str, value: &str) {
-    // What came in a header can go out in one.
+    // A value that came from a header is always valid in one.
     if let Ok(value) = HeaderValue::try_from(value) {
         out.insert(name, value);
     }
@@ -182,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_said_of_its_object_is_said_again() {
+    fn client_set_headers_are_preserved() {
         let same = [
             ("content-type", "text/plain"),
             ("content-disposition", "attachment; filename=\"ä.txt\""),
@@ -212,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_kept_is_left_out() {
+    fn unsupported_header_values_are_dropped_or_replaced() {
         let source = [
             ("x-amz-storage-class", "WARM-TIER"),
             ("x-amz-server-side-encryption", "aws:kms"),
@@ -224,7 +228,7 @@ mod tests {
             ("x-amz-meta-mtime", "1.007"),
         ];
         assert_eq!(to_store(&headers(&source), 1_007), headers(&kept));
-        // No room for a date.
+        // The metadata is too large to add a date.
         let full = "v".repeat(2040);
         let full = headers(&[("x-amz-meta-a", &full)]);
         assert_eq!(to_store(&full, 7), full);
@@ -248,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checksum_of_checksums_is_none_of_the_object() {
+    fn composite_checksum_is_not_used_for_the_whole_object() {
         let whole = headers(&[("x-amz-checksum-crc32", "AAAAAA==")]);
         assert!(checksum(&whole).is_some());
         let of_parts = headers(&[("x-amz-checksum-sha256", "AAAA-2")]);

@@ -1,6 +1,8 @@
 //! Finds the sizes of the parts of an object at the source. A copy with the same sizes has the same ETag.
 //!
-//! Part numbers may have gaps, the last part may be empty, and stores differ in what `?partNumber=` means then: minikv takes it as the
+//! Part numbers may have gaps, the last part may be empty, and stores then interpret `?partNumber=`
+//! differently: minikv as the part number, MinIO as the position. Parts are therefore read by
+//! range, and a layout is accepted only if its sizes add up to the object's size.
 //! number, MinIO as the position. So parts are read by range, and a layout counts only if its sizes add up to the object's size.
 
 use std::ops::RangeInclusive;
@@ -107,7 +109,7 @@ impl Transfer<'_> {
         Ok(true)
     }
 
-    /// From GetObjectAttributes, which not every store has and not every key may call.
+    /// Uses GetObjectAttributes, which not every store supports and not every key may call.
     async fn listed_sizes(
         &self,
         place: Place<'_>,

@@ -1,9 +1,9 @@
 //! Lists a bucket with all versions, key by key.
 //!
 //! Always true:
-//! * memory holds a page and the versions of one key, whatever the size of the bucket;
-//! * a store whose listing goes round in circles, or does not begin with the latest version, is reported: going on would take
-//!   for ever, or make an old version the newest one.
+//! * memory holds one page and the versions of one key, whatever the size of the bucket;
+//! * a listing that loops, or does not start with a key's latest version, is reported as an error.
+//!   Continuing would never finish, or would make an old version the newest.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -32,11 +32,11 @@ pub struct Version {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Key {
     pub name: String,
-    /// The newest one first.
+    /// Newest first.
     pub versions: Vec<Version>,
 }
 
-/// What a listing continues with.
+/// The position at which a listing resumes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Next {
     Versions { key: String, id: String },
@@ -117,7 +117,7 @@ impl Page {
             let version = Version {
                 id: line.text_of("VersionId").to_owned(),
                 is_marker,
-                // Lists of objects have only the latest.
+                // Object listings contain only the latest version.
                 is_latest: line.text_of("IsLatest") != "false",
                 etag: unquoted(line.text_of("ETag")).to_owned(),
                 size: line.text_of("Size").parse().unwrap_or_default(),
@@ -149,7 +149,7 @@ fn in_order(mut lines: Vec<(String, Version)>) -> Vec<(String, Version)> {
         .all(|of_key| keys.insert(&of_key[0].0));
     if !is_by_key {
         lines.sort_by(|(one, a), (other, b)| {
-            // Of one moment, a marker is more often the later one.
+            // If the times are equal, the delete marker is more likely to be the later one.
             let newest_first = |version: &Version| {
                 let moment = Reverse(version.modified_ms);
                 (!version.is_latest, moment, !version.is_marker)
@@ -160,7 +160,7 @@ fn in_order(mut lines: Vec<(String, Version)>) -> Vec<(String, Version)> {
     lines
 }
 
-/// Notices that a listing repeats itself, however long the circle is, and remembers one line for it (Brent's algorithm).
+/// Detects a cycle of any length in a listing while storing only one entry (Brent's algorithm).
 #[derive(Default)]
 struct Circle {
     remembered: Option<(String, String)>,
@@ -206,7 +206,7 @@ impl Keys<'_> {
             let page = self.listing.page(self.next.as_ref()).await?;
             let repeats = match page.lines.first() {
                 Some(first) => self.circle.closes(first),
-                // Without a line, only the way on can tell.
+                // For an empty page, only the continuation marker can reveal a loop.
                 None => page.next.is_some() && page.next == self.next,
             };
             if repeats {
@@ -231,11 +231,13 @@ impl Keys<'_> {
     }
 }
 
-/// Looks up keys in a listing. One page serves all keys that it covers, so keys should be asked for in order.
+/// Looks up keys in a listing. One page serves all keys that it covers, so keys should be requested
+/// in sorted order.
 pub struct LookUp<'a> {
     listing: Listing<'a>,
     keys: BTreeMap<String, Vec<Version>>,
-    /// The first and the last key that `keys` would have. `None`: no page was read; the last `None`: it is the end.
+    /// The first and last key of the range that `keys` covers. `None` if no page was read. An inner
+    /// `None` means the end of the listing.
     covers: Option<(String, Option<String>)>,
 }
 
@@ -248,7 +250,7 @@ impl<'a> LookUp<'a> {
         }
     }
 
-    /// The newest one first; none if there is no such key.
+    /// The key's versions, newest first. Empty if the key does not exist.
     pub async fn versions(&mut self, key: &str) -> Result<Vec<Version>, Failure> {
         let is_covered = self.covers.as_ref().is_some_and(|(first, last)| {
             first.as_str() <= key && last.as_ref().is_none_or(|last| key <= last.as_str())
@@ -287,18 +289,19 @@ impl<'a> LookUp<'a> {
     }
 }
 
-/// A name before `key`, with next to no other name between them. A listing begins behind its marker.
+/// A name that sorts just before `key`, with almost no other name in between. A listing starts
+/// after its marker.
 fn just_before(key: &str) -> String {
     let mut chars = key.chars();
     let Some(last) = chars.next_back() else {
         return String::new();
     };
     let mut before = chars.as_str().to_owned();
-    // What precedes `a\0` is `a`.
+    // The predecessor of `a\0` is `a`.
     if last != '\0' {
         let less = (0..last as u32).rev().find_map(char::from_u32);
         before.extend(less);
-        // Within S3's limit on names.
+        // Stay within S3's limit on key length.
         if before.len() + 4 <= 1024 {
             before.push(char::MAX);
         }
@@ -313,7 +316,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn versions_and_markers_are_read_in_the_order_of_the_list() {
+    fn versions_and_markers_are_read_in_listing_order() {
         let xml = "<ListVersionsResult><EncodingType>url</EncodingType><IsTruncated>true</IsTruncated>\
             <NextKeyMarker>a%2Bb</NextKeyMarker><NextVersionIdMarker>1</NextVersionIdMarker>\
             <DeleteMarker><Key>a%2Bb</Key><VersionId>2</VersionId><IsLatest>true</IsLatest></DeleteMarker>\
@@ -347,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn delete_markers_at_the_end_of_a_page_find_their_place() {
+    fn delete_markers_at_the_end_of_a_page_are_sorted_in() {
         let lines = vec![
             line("a", "1", 1, false),
             line("b", "2", 2, true),
@@ -367,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_that_goes_round_is_noticed() {
+    fn listing_cycle_is_detected() {
         for (before, length) in [(0, 1), (1, 2), (7, 5)] {
             let mut circle = Circle::default();
             let mut pages = (0..before + length).chain((0..100).map(|at| before + at % length));
@@ -380,7 +383,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_marker_lies_before_its_key_and_behind_smaller_ones(key in "\\PC{1,8}", other in "\\PC{1,4}") {
+        fn marker_sorts_before_its_key_and_after_smaller_keys(key in "\\PC{1,8}", other in "\\PC{1,4}") {
             let marker = just_before(&key);
             prop_assert!(marker < key);
             prop_assert!(other >= key || other <= marker || other.starts_with(&marker));

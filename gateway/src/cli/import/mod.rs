@@ -5,9 +5,11 @@
 //!   here:   a page of versions ──> what is here ─┴─> what is missing ──> copied, many keys at a time
 //! ```
 //! Always true:
-//! * the two listings are all that an import remembers, so it can be stopped and started again at any time, from any machine;
-//! * of one key, the oldest version is copied first;
-//! * nothing is deleted, and nothing that was changed here is replaced, unless `--overwrite` is given.
+//! * the two listings are an import's only state, so it can be stopped and restarted at any time,
+//!   from any machine;
+//! * the versions of a key are copied oldest first;
+//! * nothing is deleted, and nothing that was changed at the destination is replaced unless
+//!   `--overwrite` is given.
 //!
 //! Elsewhere: which versions are missing (`plan`), how one is copied and checked (`transfer`, `parts`), changes under the same ETag
 //! (`refresh`), buckets (`settings`).
@@ -48,7 +50,7 @@ use settings::{Buckets, Prepared};
 use source::{Servers, SourceArgs};
 use transfer::{Copied, Current, Transfer, at_source, expect, is_passing};
 
-/// How often a key is tried that another client keeps writing.
+/// Maximum attempts for a key that another client keeps writing.
 const MAX_CONFLICTS: u32 = 4;
 
 #[derive(Args, Debug)]
@@ -90,7 +92,7 @@ pub struct ImportArgs {
 
 pub async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
     if args.into.is_some() && args.bucket.len() != 1 {
-        let what = "--into is the name of one bucket, and several are to be copied";
+        let what = "--into can be used with only one --bucket";
         return Err(Failure::new(Exit::Usage, what).fix("run one import for each --bucket"));
     }
     let servers = Servers::find(&args.source, &args.target, &Environment::of_process())?;
@@ -104,7 +106,7 @@ pub async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
         args: &args,
         output,
     };
-    let again = "the same command again copies what is missing";
+    let again = "run the same command again to copy what is missing";
     let done = until_stopped(import.all(), again).await;
     uploads.abort(&here).await;
     done
@@ -154,7 +156,7 @@ impl Import<'_> {
         let answer = self.source.send_xml(Call::new(Method::GET)).await;
         let answer = answer.map_err(|failure| match failure.exit {
             Exit::Denied if failure.fix.is_none() => {
-                at_source(failure).fix("name the buckets: --bucket NAME")
+                at_source(failure).fix("specify the buckets: --bucket NAME")
             }
             _ => at_source(failure),
         })?;
@@ -162,9 +164,9 @@ impl Import<'_> {
         let lists = answer.all("Buckets").flat_map(|list| list.all("Bucket"));
         let names: Vec<String> = lists.map(|b| b.text_of("Name").to_owned()).collect();
         if names.is_empty() {
-            let what = "the source shows no buckets to this key";
+            let what = "the source lists no buckets for this key";
             return Err(Failure::new(Exit::NotFound, what)
-                .fix("name the buckets: --bucket NAME, or use another key"));
+                .fix("specify the buckets with --bucket NAME, or use another key"));
         }
         Ok(names)
     }
@@ -243,7 +245,8 @@ struct OneBucket<'a> {
 }
 
 impl OneBucket<'_> {
-    /// An error ends the whole import; what concerns only this key is reported.
+    /// A returned error ends the whole import. Errors that affect only this key are added to the
+    /// report.
     async fn copy(&self, key: Key, mut here: Vec<Version>) -> Result<(), Failure> {
         add(&self.report.listed, key.versions.len() as u64);
         let (mut backoff, mut conflicts, mut counted) = (self.transfer.source.backoff(), 0, None);
@@ -253,7 +256,7 @@ impl OneBucket<'_> {
                 Ok(()) => break,
                 Err(failure) => failure,
             };
-            // Each version gets all attempts.
+            // Reset the backoff for each version.
             if counted != before {
                 backoff = self.transfer.source.backoff();
             }
@@ -269,7 +272,7 @@ impl OneBucket<'_> {
                     break;
                 }
             }
-            // The last write may have happened, although its answer did not come.
+            // The last write may have succeeded even though its response was lost.
             let mut again = self.here.clone();
             again.prefix = &key.name;
             here = LookUp::new(again).versions(&key.name).await?;
@@ -278,7 +281,7 @@ impl OneBucket<'_> {
         Ok(())
     }
 
-    /// If they do, it is this object that cannot be copied.
+    /// Whether both servers respond. If so, the problem is specific to this object.
     async fn do_both_answer(&self) -> bool {
         let Transfer {
             source,
@@ -297,7 +300,8 @@ impl OneBucket<'_> {
         true
     }
 
-    /// `counted`: so many versions, from the oldest, are in the report. They are not tried again.
+    /// `counted` is the number of versions, from the oldest, that are already in the report. They
+    /// are not retried.
     async fn try_copy(
         &self,
         key: &Key,
@@ -322,13 +326,14 @@ impl OneBucket<'_> {
         match *counted {
             None => {
                 add(&report.present, first.min(here.len()) as u64);
-                // Expired or deleted here, or refused by an earlier import. They cannot be put before the others.
+                // Expired or deleted at the destination, or rejected in an earlier import. They
+                // cannot be inserted before newer versions.
                 add(
                     &report.older_missing,
                     first.saturating_sub(here.len()) as u64,
                 );
             }
-            // Written by the last try, whose answer did not come.
+            // Written by the previous attempt, whose response was lost.
             Some(counted) => add(&report.copied, first.saturating_sub(counted) as u64),
         }
         let first = first.max(counted.unwrap_or_default());
@@ -371,7 +376,8 @@ impl OneBucket<'_> {
         Ok(())
     }
 
-    /// From which version on, counted from the oldest, all are to be copied. `None`: the key was counted, and stays as it is.
+    /// The index of the first version to copy, counted from the oldest. `None` if the key was
+    /// reported as kept and stays unchanged.
     async fn missing(&self, key: &Key, here: &[Version]) -> Result<Option<usize>, Failure> {
         let all = key.versions.len();
         let found = match plan::plan(&key.versions, here) {

@@ -1,4 +1,4 @@
-//! Copies an object in parts: those of the source, so that the copy has the same ETag.
+//! Copies an object in the same parts as at the source, so that the copy has the same ETag.
 //!
 //! ```text
 //!   HEAD ──> begin an upload ──> GET of each range ──> the same part here ──> complete, if that gives the source's ETag
@@ -33,20 +33,21 @@ use crate::outbound::xml::{Element, escaped};
 pub const MAX_PARTS: u64 = 10_000;
 /// Parts of one object that are copied at the same time.
 const PARALLEL_PARTS: usize = 8;
-/// Where the source's parts cannot be used.
+/// The part size to use if the source's parts cannot be used.
 const OWN_PART: u64 = 16 << 20;
-/// Of aws and boto3, Go's SDK and rclone, mc, s3cmd, and what people set.
+/// The default part sizes of aws and boto3, the Go SDK and rclone, mc, and s3cmd, followed by
+/// common custom sizes.
 const USUAL_PARTS_MIB: [u64; 10] = [8, 5, 16, 15, 10, 32, 50, 64, 100, 128];
 
-/// Uploads in parts that have begun here: bucket, key, id.
+/// Multipart uploads that are open at the destination: bucket, key, ID.
 #[derive(Default)]
 pub struct OpenUploads(RefCell<BTreeSet<(String, String, String)>>);
 
 impl OpenUploads {
-    /// For the end of an interrupted import.
+    /// Aborts all open uploads, at the end of an interrupted import.
     pub async fn abort(&self, client: &Client) {
         for (bucket, key, id) in self.0.take() {
-            // Whatever stays is removed by the server after some days.
+            // The server removes any leftover uploads after a few days.
             let _ = client.send(abort(&bucket, &key, &id).once()).await;
         }
     }
@@ -57,18 +58,18 @@ fn abort(bucket: &str, key: &str, id: &str) -> Call {
     call.query("uploadId", id)
 }
 
-/// The number of parts that an ETag tells (`…-3`).
+/// The number of parts according to an ETag (`…-3`).
 pub fn parts_of(etag: &str) -> Option<u64> {
     let count = etag.rsplit_once('-')?.1.parse().ok()?;
     (1..=MAX_PARTS).contains(&count).then_some(count)
 }
 
-/// Where the parts of an object begin.
+/// How an object is split into parts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Cut {
     /// The sizes of the source's parts.
     Sizes(Vec<u64>),
-    /// All have this length, but for the last one.
+    /// All parts except the last have this length.
     Every { bytes: u64 },
 }
 
@@ -78,7 +79,7 @@ impl Cut {
         let told =
             parts_of(&seen.etag).filter(|count| way != Way::OwnParts && *count <= seen.bytes);
         match told {
-            // Clients make all parts alike, but the last.
+            // Clients use the same size for all parts except the last.
             Some(count) => {
                 let usual = USUAL_PARTS_MIB.map(|mib| mib << 20);
                 let usual = usual
@@ -111,11 +112,11 @@ impl Cut {
 }
 
 struct Upload<'a> {
-    /// Of the upload here.
+    /// The upload ID at the destination.
     id: &'a str,
     seen: &'a Seen,
     cut: Cut,
-    /// Whether the ETags of the parts here must give that of the source.
+    /// Whether the ETags of the copied parts must combine to the source's ETag.
     is_md5: bool,
 }
 
@@ -193,12 +194,12 @@ impl Transfer<'_> {
             .await?;
         let arrived: u64 = sent.iter().map(|(_, bytes)| bytes).sum();
         if arrived != *bytes {
-            let what = format!("the source has sent {arrived} bytes of {bytes}");
+            let what = format!("the source sent {arrived} of {bytes} bytes");
             return Err(Failure::new(Exit::Failure, what));
         }
         let together = multipart_etag(sent.iter().map(|(etag, _)| etag.as_str()));
         if upload.is_md5 && together.as_ref() != Some(etag) {
-            let what = "the parts that arrived do not give the ETag of the source";
+            let what = "the copied parts do not match the source's ETag";
             let mut failure = Failure::new(Exit::Failure, what);
             failure.code = Some(BAD_DIGEST.to_owned());
             return Err(failure);
@@ -225,7 +226,7 @@ impl Transfer<'_> {
         })
     }
 
-    /// ETag and length of the part here.
+    /// Returns the ETag and length of the copied part.
     async fn part(
         &self,
         place: Place<'_>,
@@ -259,7 +260,7 @@ impl Transfer<'_> {
             .key(place.key)
             .query("partNumber", &number.to_string())
             .query("uploadId", upload.id);
-        // No range can name the bytes of an empty part.
+        // An empty part cannot be expressed as a range.
         if !range.is_empty() {
             let call = self.read(Method::GET, place);
             let call = call.header("if-match", format!("\"{}\"", upload.seen.etag));
@@ -270,7 +271,7 @@ impl Transfer<'_> {
             let (head, body) = self.source.stream(call).await.map_err(at_source)?;
             let bytes = range.end - range.start;
             if length(&head) != Some(bytes) {
-                let what = format!("the source does not send part {number} alone");
+                let what = format!("the source did not return exactly the range of part {number}");
                 return Err(Failure::new(Exit::Failure, what));
             }
             put = put.content(Content::response(body, bytes), Some(self.progress.clone()));
@@ -293,17 +294,18 @@ mod tests {
     }
 
     #[test]
-    fn an_etag_tells_the_number_of_parts() {
+    fn etag_gives_the_number_of_parts() {
         assert_eq!(parts_of("9b2cf535f27731c974343645a3985328-12"), Some(12));
         assert_eq!(parts_of("9b2cf535f27731c974343645a3985328"), None);
         assert_eq!(parts_of("0x8D-0"), None);
     }
 
     #[test]
-    fn parts_are_those_of_the_source() {
+    fn parts_match_those_of_the_source() {
         let large = seen("-3", 20 * MIB + 1);
         assert_eq!(Cut::Sizes(vec![5, 7, 0]).ranges(12), [0..5, 5..12, 12..12]);
-        // Parts that the source does not tell are those of a usual client, or all alike.
+        // If the source does not reveal the part sizes, assume a common client's size or equal
+        // parts.
         let usual = Cut::guess(&large, Way::SameEtag);
         assert_eq!(usual, Cut::Every { bytes: 8 * MIB });
         assert_eq!(usual.ranges(large.bytes).len(), 3);
@@ -314,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_that_s3_does_not_allow_are_cut_anew() {
+    fn parts_that_s3_does_not_allow_are_resplit() {
         let own = Cut::Every { bytes: 16 * MIB };
         assert_eq!(Cut::guess(&seen("-3", 3 * MIB), Way::OwnParts), own);
         assert_eq!(Cut::guess(&seen("-3", 2), Way::SameEtag), own);

@@ -1,14 +1,15 @@
-//! Decides which versions of a key are missing here. Pure.
+//! Decides which versions of a key are missing at the destination ("here"). No I/O.
 //!
 //! ```text
 //!   source   1 2 3 4        1 2 3 4        1 2 3          3 4  (1 and 2 are gone)
 //!   here     1 2            1 2 3 4        1 2 x          1 2
 //!   copy     3 4            nothing        it depends     it depends: on the date of the newest one here
 //! ```
-//! Each object that an import writes has the date of its source in `x-amz-meta-mtime`. Objects without it were written by
-//! somebody else, and are not hidden or replaced.
+//! Each object that an import writes has its source's date in `x-amz-meta-mtime`. Objects without
+//! it were written by another client, and are not hidden or replaced.
 //!
-//! Always true: a version is copied only after all older ones of the source were looked at, so the order stays.
+//! Always true: a version is copied only after all older versions at the source have been handled,
+//! so their order is preserved.
 
 use std::cmp::Ordering;
 
@@ -19,8 +20,9 @@ pub enum Plan {
     Complete,
     /// Copy the source's versions from this one on, counted from the oldest.
     CopyFrom(usize),
-    /// The newest version here is none of the source's, or none of its newest: `by_date` decides. So many of the source's
-    /// versions, from the oldest, are here.
+    /// The newest version at the destination does not match the source's history, so `by_date`
+    /// decides. `found` is the number of source versions, from the oldest, that the destination
+    /// has.
     Ask {
         found: usize,
     },
@@ -31,7 +33,8 @@ pub fn plan(source: &[Version], here: &[Version]) -> Plan {
     if here.is_empty() {
         return Plan::CopyFrom(0);
     }
-    // How many of the source's oldest versions end at each version here (Knuth, Morris and Pratt).
+    // For each destination version, how many of the source's oldest versions match up to it
+    // (Knuth-Morris-Pratt).
     let wanted: Vec<&Version> = source.iter().rev().collect();
     let mut shorter = vec![0; wanted.len()];
     for at in 1..wanted.len() {
@@ -67,7 +70,7 @@ fn is_same(one: &Version, other: &Version) -> bool {
         && (one.is_marker || one.size == other.size && one.etag == other.etag)
 }
 
-/// What the answer to a HEAD of a version tells.
+/// Information from the response to a HEAD of a version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Dated {
     /// `x-amz-meta-mtime`, in milliseconds since 1970.
@@ -80,7 +83,7 @@ pub struct Dated {
 pub enum ByDate {
     Complete,
     CopyFrom(usize),
-    /// It was written here, by somebody else or after the source's newest version.
+    /// It was written at the destination, by another client or after the source's newest version.
     Keep,
 }
 
@@ -98,12 +101,12 @@ pub fn by_date(
         true => ByDate::Complete,
         false => ByDate::Keep,
     };
-    // A delete marker has no metadata. Its own date is the best there is.
+    // A delete marker has no metadata, so its own date is the best available.
     let own_date = ours.is_marker.then_some(ours.modified_ms);
     let Some(date) = newest.1.mtime_ms.or(own_date) else {
         return all_here;
     };
-    // The date of the very version that was copied, whose ETag was another one.
+    // The date identifies the exact version that was copied, even if its ETag differs.
     let copied = source.iter().rev().position(|version| {
         !version.is_marker && version.modified_ms == date && version.size == ours.size
     });
@@ -117,7 +120,7 @@ pub fn by_date(
     let may_be_same = newest.0.is_opaque || newest.1.is_opaque || is_multipart(theirs, ours);
     let is_same = is_same(theirs, ours) || may_be_same && theirs.size == ours.size;
     match wanted.cmp(&date) {
-        // The newest one may have the bytes of an older one that is here.
+        // The newest version may have the same content as an older one at the destination.
         Ordering::Greater => ByDate::CopyFrom(found.min(source.len() - 1)),
         Ordering::Equal if is_same => ByDate::Complete,
         _ => all_here,
@@ -151,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn an_import_goes_on_where_the_last_one_stopped() {
+    fn import_resumes_where_the_last_one_stopped() {
         assert_eq!(planned("1234", ""), Plan::CopyFrom(0));
         assert_eq!(planned("1234", "12"), Plan::CopyFrom(2));
         assert_eq!(planned("1234", "1234"), Plan::Complete);
@@ -163,7 +166,7 @@ mod tests {
         assert_eq!(planned("34", "1234"), Plan::Complete);
     }
 
-    /// The date of the newest one here, in seconds, decides.
+    /// `mtime` is the date of the newest destination version, in seconds.
     fn asked(source: &str, here: &str, mtime: Option<u64>) -> ByDate {
         let (source, here) = (versions(source), versions(here));
         let Plan::Ask { found } = plan(&source, &here) else {
@@ -177,12 +180,12 @@ mod tests {
     }
 
     #[test]
-    fn what_was_changed_at_the_source_is_copied_again() {
+    fn versions_changed_at_the_source_are_copied_again() {
         assert_eq!(asked("2", "1", Some(1)), ByDate::CopyFrom(0));
         assert_eq!(asked("56", "12", Some(2)), ByDate::CopyFrom(0));
         // Version 3 was removed at the source after it was copied.
         assert_eq!(asked("124", "123", Some(3)), ByDate::CopyFrom(2));
-        // The source has again what it had first.
+        // The source has reverted to its original content.
         let (source, here) = (versions("7"), versions("75"));
         let ours = Dated {
             mtime_ms: Some(5_000),
@@ -193,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_here_is_kept() {
+    fn versions_written_at_the_destination_are_kept() {
         assert_eq!(asked("1", "9", None), ByDate::Keep);
         assert_eq!(asked("123", "129", None), ByDate::Keep);
         assert_eq!(
@@ -204,9 +207,9 @@ mod tests {
         assert_eq!(asked("1", "9", Some(2)), ByDate::Keep, "its file is newer");
     }
 
-    /// SSE-KMS: the same bytes have another ETag.
+    /// With SSE-KMS, the same content has a different ETag.
     #[test]
-    fn a_copy_with_another_etag_is_known_by_its_date() {
+    fn copy_with_a_different_etag_is_recognized_by_its_date() {
         assert_eq!(asked("123", "xyz", Some(3)), ByDate::Complete);
         assert_eq!(asked("123", "xy", Some(2)), ByDate::CopyFrom(2));
     }

@@ -26,7 +26,7 @@ pub fn is_same(one: &[u8], other: &[u8]) -> bool {
     read(one).is_some_and(|one| Some(one) == read(other))
 }
 
-/// No list in a policy has an order, and a single value equals a list of it.
+/// Lists in a policy are unordered, and a single value equals a one-element list.
 fn normalized(value: Value) -> Value {
     match value {
         Value::Array(items) => {
@@ -48,7 +48,7 @@ fn normalized(value: Value) -> Value {
     }
 }
 
-/// `None`: the field says nothing.
+/// `None` if the field is empty and has no effect.
 fn field((name, value): (String, Value)) -> Option<(String, Value)> {
     let value = normalized(value);
     match name.as_str() {

@@ -1,4 +1,5 @@
-//! Brings versions that were copied before up to date: metadata, tags, retention and legal holds can change under the same ETag.
+//! Updates previously copied versions, since metadata, tags, retention and legal holds can change
+//! under the same ETag.
 //!
 //! Always true: a difference that is found is either applied or reported.
 //!
@@ -101,8 +102,8 @@ impl Refresh<'_> {
         call.query("versionId", &copy.id)
     }
 
-    /// The copy of a version with its headers. Several versions here may have its ETag, so older ones than `paired` are looked at if
-    /// that is the copy of a later write.
+    /// Finds the copy of a version, with its headers. Several destination versions may have its
+    /// ETag, so if `paired` is the copy of a later write, older ones are checked.
     async fn find_copy<'v>(
         &self,
         key: &str,
@@ -157,7 +158,7 @@ impl Refresh<'_> {
             }
             if !is_newest {
                 let what = format!(
-                    "version {}: its copy has other metadata, and cannot be replaced beneath newer versions",
+                    "version {}: its copy has different metadata, and cannot be replaced because newer versions exist",
                     version.id
                 );
                 let fix = "copy all versions into a new bucket: --into NAME";

@@ -1,4 +1,5 @@
-//! What an import did: progress while it works, an answer for each bucket, and what it left out for the end.
+//! Import reporting: live progress, a result for each bucket, and a final list of what was not
+//! copied.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use crate::cli::client::body::Progress;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::Output;
 
-/// So many things that were not copied are named again at the end. All of them are named when it happens.
+/// Maximum number of uncopied items that are listed again at the end. Each one is also reported
+/// when it occurs.
 const MAX_NAMED: usize = 100;
 
 /// Counts versions of one bucket; delete markers are versions, too.
@@ -21,35 +23,36 @@ pub struct Report {
     bucket: String,
     into: String,
     is_dry_run: bool,
-    /// All that the source has.
+    /// All versions at the source.
     pub listed: Cell<u64>,
     pub copied: Cell<u64>,
     pub bytes: Cell<u64>,
-    /// They were here already.
+    /// Versions that the destination already had.
     pub present: Cell<u64>,
-    /// Of those: their tags, retention or legal hold were brought up to date.
+    /// The subset of `present` whose tags, retention or legal hold were updated.
     pub updated: Cell<u64>,
-    /// Older than those that are here.
+    /// Missing versions that are older than those at the destination.
     pub older_missing: Cell<u64>,
     /// Deleted at the source after they were listed.
     pub gone: Cell<u64>,
-    /// By `Attribute`: of how many versions the source denied it, and the first of their keys.
+    /// Indexed by `Attribute`: the number of versions for which the source denied access, and the
+    /// first such key.
     unreadable: RefCell<[(u64, String); 3]>,
     warnings: RefCell<Vec<String>>,
     left: Left,
 }
 
-/// What was not copied.
+/// The items that were not copied.
 #[derive(Default)]
 pub struct Left {
     /// Settings of buckets.
     settings: Cell<u64>,
-    /// Keys that were changed here, and stay as they are.
+    /// Keys that were changed at the destination and are left unchanged.
     kept: Cell<u64>,
     failed: Cell<u64>,
     /// Kinds of things that the source's access key may not read.
     denied: Cell<u64>,
-    /// What and why, of the first ones.
+    /// Name and reason for the first items.
     named: RefCell<Vec<(String, String)>>,
 }
 
@@ -76,7 +79,7 @@ impl Left {
         named.extend(other.named.borrow().iter().take(room).cloned());
     }
 
-    /// How an import ends that has left something out.
+    /// The final error of an import that did not copy everything.
     pub fn failure(&self) -> Option<Failure> {
         let (settings, kept) = (self.settings.get(), self.kept.get());
         let all = settings + kept + self.failed.get() + self.denied.get();
@@ -90,21 +93,21 @@ impl Left {
         }
         if all > named.len() as u64 {
             let more = all - named.len() as u64;
-            what.push_str(&format!("\n  and {more} more, each named above"));
+            what.push_str(&format!("\n  and {more} more, each reported above"));
         }
         let fixes = [
             (
                 self.failed.get(),
-                "the same command again copies what is missing",
+                "run the same command again to copy what is missing",
             ),
             (
                 self.denied.get(),
                 "grant the missing permissions at the source, and run the same command again",
             ),
-            (kept, "--overwrite copies over what was changed here, too"),
+            (kept, "use --overwrite to also replace objects that were changed at the destination"),
             (
                 settings,
-                "--no-settings copies objects only, when you have set up here what you need",
+                "use --no-settings to copy only objects, once you have configured the destination bucket yourself",
             ),
         ];
         let fixes = fixes.iter().filter(|(count, _)| *count > 0);
@@ -147,7 +150,7 @@ impl Report {
         }
     }
 
-    /// For bytes on their way.
+    /// A callback that counts bytes in transit.
     pub fn progress(&self) -> Progress {
         let bar = self.bar.clone();
         Arc::new(move |bytes| bar.inc(bytes))
@@ -157,18 +160,19 @@ impl Report {
     pub fn show_progress(&self) {
         if !self.bar.is_hidden() {
             let (copied, present) = (self.copied.get(), self.present.get());
-            let message = format!("{copied} copied, {present} were here, ");
+            let message = format!("{copied} copied, {present} already present, ");
             self.bar.set_message(message);
         }
     }
 
-    /// A setting that the bucket here does not get.
+    /// Records a setting that is not copied to the destination bucket.
     pub fn setting(&self, name: &str, why: impl Into<String>) {
         let what = format!("{} of bucket {}", name, self.bucket);
         self.left.add(&self.left.settings, what, why.into());
     }
 
-    /// Something that may be missing, but does not fail the import. On standard error at once.
+    /// Reports something that may be missing but does not fail the import. It is printed to
+    /// standard error immediately.
     pub fn warning(&self, text: &str) {
         let text = format!("{}: {text}", self.bucket);
         self.bar.suspend(|| {
@@ -213,7 +217,8 @@ impl Report {
         }
     }
 
-    /// A bucket (without a key), key or version that was not copied, on standard error at once.
+    /// Reports a bucket (if `key` is empty), key or version that was not copied. It is printed to
+    /// standard error immediately.
     pub fn failure(&self, key: &str, mut failure: Failure) {
         let name = [self.bucket.as_str(), key].join(if key.is_empty() { "" } else { "/" });
         let why = failure.what.clone();
@@ -222,16 +227,17 @@ impl Report {
         self.left.add(&self.left.failed, name, why);
     }
 
-    /// A key that was changed here, on standard error at once.
+    /// Reports a key that was changed at the destination. It is printed to standard error
+    /// immediately.
     pub fn kept(&self, key: &str) {
         let name = format!("{}/{key}", self.into);
-        let why = "it was changed here, and stays as it is";
+        let why = "it was changed at the destination and was not overwritten";
         let failure = Failure::new(Exit::Precondition, format!("{name}: {why}"));
         self.bar.suspend(|| self.output.warn(&failure));
         self.left.add(&self.left.kept, name, why.to_owned());
     }
 
-    /// The end of a bucket.
+    /// Prints the result for a finished bucket.
     pub fn print(&self) -> Result<&Left, Failure> {
         self.bar.finish_and_clear();
         self.output.answer(|| self.text(), || self.json())?;
@@ -245,7 +251,7 @@ impl Report {
         };
         let done = if self.is_dry_run { "to copy" } else { "copied" };
         let mut text = format!(
-            "{name}: {} at the source, {} {done} ({}), {} here already",
+            "{name}: {} at the source, {} {done} ({}), {} already present",
             versions(self.listed.get()),
             self.copied.get(),
             HumanBytes(self.bytes.get()),
@@ -258,9 +264,9 @@ impl Report {
         };
         for (count, what) in [
             (&self.updated, updated),
-            (&self.older_missing, "older ones no longer here"),
-            (&self.gone, "deleted meanwhile"),
-            (&self.left.kept, "changed here"),
+            (&self.older_missing, "older ones no longer at the destination"),
+            (&self.gone, "deleted during the import"),
+            (&self.left.kept, "changed at the destination"),
             (&self.left.failed, "not copied"),
             (&self.left.settings, "settings not copied"),
         ] {

@@ -1,17 +1,18 @@
-//! The settings of a bucket: what a copy needs before the first object, and what waits for the last one.
+//! Copies a bucket's settings, some before the first object and some after the last.
 //!
 //! ```text
 //!   before   the bucket itself, versions, object lock, tags, CORS rules, default encryption
 //!   after    default retention, lifecycle rules, suspended versions
 //! ```
-//! Default retention would lock objects that are not locked at the source, and rules would delete versions while others
-//! are still missing.
+//! If applied earlier, default retention would lock objects that are not locked at the source, and
+//! lifecycle rules would delete versions while others are still missing.
 //!
 //! Always true:
-//! * a setting that the bucket has here stays as it is;
-//! * what is set at the source and not here is reported.
+//! * a setting that the destination bucket already has is left unchanged;
+//! * a setting that the source has and the destination does not is reported.
 //!
-//! Versions and object lock belong to the objects: they are copied even when settings are not.
+//! Versioning and object lock count as part of the objects, so they are copied even when settings
+//! are not.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -40,20 +41,20 @@ const LIFECYCLE: Setting = ("lifecycle rules", "lifecycle");
 const LOCK: Setting = ("default retention", "object-lock");
 const POLICY: Setting = ("policy", "policy");
 const ACL: Setting = ("public access", "acl");
-/// With the reason.
+/// Settings that are never copied, each with advice.
 const NEVER: [(Setting, &str); 4] = [
     (
         ("notifications", "notification"),
-        "define their webhooks here (minikv target add), and put the rules again",
+        "add their webhooks at the destination (minikv target add), then put the rules again",
     ),
     (
         ("replication", "replication"),
-        "define its sites here (minikv site add), and put the rules again",
+        "add its sites at the destination (minikv site add), then put the rules again",
     ),
-    (("website", "website"), "minikv has none"),
+    (("website", "website"), "the import does not copy it"),
     (
         ("access logs", "logging"),
-        "name the bucket that takes them here: aws s3api put-bucket-logging",
+        "choose a log bucket at the destination: aws s3api put-bucket-logging",
     ),
 ];
 
@@ -95,17 +96,19 @@ pub struct Buckets<'a> {
     pub into: &'a str,
     pub is_dry_run: bool,
     pub with_settings: bool,
-    /// Of the keys that are copied.
+    /// The prefix of the keys to copy.
     pub prefix: &'a str,
 }
 
 pub struct Prepared {
-    /// Whether the source's bucket has, or ever had, versions. Without them, every store can list it.
+    /// Whether the source bucket has, or ever had, versioning. If not, it is listed without
+    /// versions, which every store supports.
     pub source_has_versions: bool,
-    /// `false` only when nothing may be changed.
+    /// `false` only in a dry run.
     pub exists: bool,
     lock: Option<Bytes>,
-    /// Also if the source's access key may not read the configuration of a bucket with versions.
+    /// Also true if the source's access key may not read the lock configuration of a versioned
+    /// bucket.
     pub may_have_lock: bool,
     /// To be restored after the last object.
     at_the_end: Versioning,
@@ -118,7 +121,7 @@ impl Prepared {
 }
 
 impl Buckets<'_> {
-    /// Makes the bucket here ready for the first object.
+    /// Prepares the destination bucket for the first object.
     pub async fn prepare(&self, report: &Report) -> Result<Prepared, Failure> {
         let (read, is_inferred) = match Versioning::read(self.source, self.from).await {
             Err(failure) if is_denied(&failure) => (self.infer_versioning(report).await, true),
@@ -131,7 +134,7 @@ impl Buckets<'_> {
             Err(failure) if failure.code.as_deref() == Some("NoSuchBucket") => {
                 let what = format!("the source has no bucket {}", self.from);
                 return Err(Failure::new(Exit::NotFound, what)
-                    .fix("leave out --bucket: then all buckets are copied"));
+                    .fix("omit --bucket to copy all buckets"));
             }
             Err(failure) => return Err(at_source(failure)),
         };
@@ -157,7 +160,7 @@ impl Buckets<'_> {
             Ok(versioning) => Some(versioning),
             Err(failure) if failure.code.as_deref() == Some("NoSuchBucket") => None,
             Err(failure) if is_denied(&failure) => {
-                let what = format!("bucket {} belongs to somebody else here", self.into);
+                let what = format!("bucket {} belongs to another owner at the destination", self.into);
                 return Err(Failure::new(Exit::Denied, what).fix(self.other_name()));
             }
             // Other stores allow names that S3 does not, such as `my_bucket`.
@@ -171,8 +174,8 @@ impl Buckets<'_> {
             Some(here) => here,
         };
         if wanted == Versioning::Suspended && at_the_end == Versioning::Enabled {
-            // By somebody who wants it so, or by an import that was stopped.
-            report.setting("suspended versioning", "it is enabled here");
+            // It was enabled either deliberately or by an interrupted import.
+            report.setting("suspended versioning", "versioning is enabled at the destination");
         }
         match here {
             None if self.is_dry_run => {}
@@ -210,14 +213,14 @@ impl Buckets<'_> {
                     {
                         break (
                             Versioning::Enabled,
-                            "it has versions, so it is taken to be enabled",
+                            "it has versions, so versioning is assumed to be enabled",
                         );
                     }
                 }
                 Ok(None) => {
                     break (
                         Versioning::Off,
-                        "it has no versions, so it is taken to be off",
+                        "it has no versions, so versioning is assumed to be off",
                     );
                 }
                 Err(failure) if is_denied(&failure) => {
@@ -253,7 +256,7 @@ impl Buckets<'_> {
         }
     }
 
-    /// Settings that do no harm to the objects that follow.
+    /// Copies the settings that cannot harm the objects copied afterward.
     async fn settings(&self, report: &Report) -> Result<(), Failure> {
         for setting in BEFORE {
             if let Some(document) = self.at_source(setting, report).await? {
@@ -269,13 +272,13 @@ impl Buckets<'_> {
         if acl.is_some_and(|acl| is_public(&acl)) {
             report.setting(
                 ACL.0,
-                "here a policy opens a bucket: aws s3api put-bucket-policy",
+                "use a bucket policy to make the bucket public: aws s3api put-bucket-policy",
             );
         }
         Ok(())
     }
 
-    /// Settings that wait for the last object.
+    /// Copies the settings that must wait until after the last object.
     pub async fn finish(&self, prepared: &Prepared, report: &Report) -> Result<(), Failure> {
         if self.with_settings {
             if let Some(lock) = prepared.lock.clone().filter(|lock| has_rule(lock)) {
@@ -284,11 +287,11 @@ impl Buckets<'_> {
             if let Some(rules) = self.at_source(LIFECYCLE, report).await? {
                 self.copy(LIFECYCLE, rules, report).await?;
             }
-            // Last, because it may forbid to write.
+            // Last, because the policy may deny writes.
             match self.at_source(POLICY, report).await? {
                 Some(_) if self.from != self.into => {
                     let why = format!(
-                        "it names bucket {}; put it here with the new name",
+                        "it refers to bucket {}; put it at the destination with the new bucket name",
                         self.from
                     );
                     report.setting(POLICY.0, why);
@@ -308,7 +311,8 @@ impl Buckets<'_> {
         }
     }
 
-    /// A bucket that is here already gets versions and object lock only while it is empty: both stay for ever.
+    /// Enables versioning and object lock on an existing bucket only if it is empty, because
+    /// neither can be undone.
     async fn adapt(
         &self,
         here: Versioning,
@@ -331,10 +335,10 @@ impl Buckets<'_> {
                 let what = if needs_lock {
                     "object lock"
                 } else {
-                    "versions"
+                    "versioning"
                 };
                 let what = format!(
-                    "bucket {} is here already, and has no {what} as it has at the source",
+                    "bucket {} already exists at the destination without {what}, which the source has",
                     self.into
                 );
                 return Err(Failure::new(Exit::Precondition, what).fix(self.other_name()));
@@ -382,9 +386,9 @@ impl Buckets<'_> {
         let (name, resource) = setting;
         match get(self.here, self.into, resource).await {
             Ok(ours) if is_same(&ours, &theirs) => return Ok(()),
-            // Object lock without a default retention is no setting of its own.
+            // Object lock without a default retention does not count as an existing setting.
             Ok(ours) if says_something(&ours) && (resource != LOCK.1 || has_rule(&ours)) => {
-                report.setting(name, "the bucket here has its own");
+                report.setting(name, "the destination bucket already has its own");
                 return Ok(());
             }
             Ok(_) => {}
@@ -401,7 +405,7 @@ impl Buckets<'_> {
     }
 }
 
-/// What the source's response says of a setting. One that cannot be read is reported.
+/// Extracts a setting from the source's response. An unreadable setting is reported.
 fn document_of(
     setting: Setting,
     read: Result<Bytes, Failure>,
@@ -412,7 +416,7 @@ fn document_of(
         Err(failure) if failure.exit == Exit::NotFound || is_not_offered(&failure) => Ok(None),
         Err(failure) if is_passing(&failure) => Err(at_source(failure)),
         Err(failure) => {
-            report.setting(setting.0, format!("the source says: {}", failure.what));
+            report.setting(setting.0, format!("the source returned: {}", failure.what));
             Ok(None)
         }
     }
@@ -445,7 +449,7 @@ pub fn is_denied(failure: &Failure) -> bool {
     failure.exit == Exit::Denied && failure.fix.is_none()
 }
 
-/// The store does not know such a call.
+/// Whether the store does not support the call.
 pub fn is_not_offered(failure: &Failure) -> bool {
     let codes = [
         "NotImplemented",
@@ -463,7 +467,7 @@ fn parsed(document: &[u8]) -> Option<Element> {
     std::str::from_utf8(document).ok().and_then(Element::parse)
 }
 
-/// Some settings are answered by an empty document when there is none. A policy is JSON.
+/// For some settings, an empty document means that they are not set. A policy is JSON, not XML.
 fn says_something(document: &[u8]) -> bool {
     match parsed(document) {
         Some(root) => !root.children.is_empty(),
@@ -475,7 +479,7 @@ fn has_rule(document: &[u8]) -> bool {
     parsed(document).is_some_and(|root| root.all("Rule").next().is_some())
 }
 
-/// Whether an access control list lets in people without a key, or with any.
+/// Whether an ACL grants access to anonymous users or to any authenticated user.
 fn is_public(acl: &[u8]) -> bool {
     let text = String::from_utf8_lossy(acl);
     ["AllUsers", "AuthenticatedUsers"]
@@ -483,7 +487,7 @@ fn is_public(acl: &[u8]) -> bool {
         .any(|group| text.contains(&format!("/groups/global/{group}")))
 }
 
-/// Whether two documents mean the same: order and white space between elements do not count.
+/// Whether two documents are equivalent, ignoring element order and whitespace.
 fn is_same(one: &[u8], other: &[u8]) -> bool {
     fn sorted(mut element: Element) -> Element {
         element.text = element.text.trim().to_owned();
@@ -505,14 +509,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_document_is_no_setting() {
+    fn empty_document_counts_as_unset() {
         assert!(!says_something(b"<NotificationConfiguration xmlns=\"x\"/>"));
         assert!(says_something(b"{\"Statement\": []}"));
         assert!(says_something(b"<Tagging><TagSet/></Tagging>"));
     }
 
     #[test]
-    fn documents_are_compared_by_what_they_say() {
+    fn documents_are_compared_by_meaning() {
         let one = b"<A xmlns=\"x\"><B>1</B><C> 2 </C></A>";
         assert!(is_same(one, b"<A>\n <C>2</C>\n <B>1</B>\n</A>"));
         assert!(!is_same(one, b"<A><B>2</B><C>2</C></A>"));

@@ -4,9 +4,10 @@
 //!   --from-access-key, --from-secret-key  >  --from-profile  >  MINIKV_FROM_ACCESS_KEY, MINIKV_FROM_SECRET_KEY
 //!     >  AWS_ACCESS_KEY_ID, …  >  AWS_PROFILE, or the profile `default`
 //! ```
-//! Always true: the variables of the AWS tools name one server, never both. When AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL is set
-//! to another address than `--from`, they belong to the server that the import writes to, as with every other command
-//! (`eval "$(minikv env)"` sets them so). Otherwise they belong to the source.
+//! Always true: the AWS environment variables apply to one server, never both. If
+//! AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL is set to an address other than `--from`, they apply to
+//! the destination, as with every other command (`eval "$(minikv env)"` sets them this way).
+//! Otherwise they apply to the source.
 
 use std::path::PathBuf;
 
@@ -56,7 +57,7 @@ pub struct SourceArgs {
 }
 
 impl SourceArgs {
-    /// Whether there are keys for the source that cannot be those of the other server.
+    /// Whether the source has its own keys, which cannot be meant for the destination.
     fn has_keys(&self, environment: &Environment) -> bool {
         let is_set = |name: &str| environment.get(name).is_some();
         self.from_access_key.is_some() || self.from_profile.is_some() || is_set(ACCESS_KEY)
@@ -86,14 +87,14 @@ impl Servers {
         };
         let mut target = Target::find(ours, environment, prefer)?;
         if target.keys.is_none() && args.has_keys(environment) {
-            // The source does not need those of the AWS tools.
+            // The source does not need the AWS variables, so use them for the destination.
             target.keys = Target::find(ours, environment, Prefer::Environment)?.keys;
         }
         let ours = target;
         if ours.s3 == endpoint {
             let what = format!("--from is the server that the import writes to, {endpoint}");
             return Err(Failure::new(Exit::Usage, what)
-                .fix("name the other one: --from URL of the source, --endpoint URL of minikv"));
+                .fix("use different servers: --from URL for the source, --endpoint URL for minikv"));
         }
         let (keys, region) = find_keys(args, environment, aws_is_source)?;
         let ca_cert = args.from_ca_cert.as_deref();
@@ -109,7 +110,7 @@ impl Servers {
     }
 }
 
-/// With the region to begin with.
+/// Also returns the initial region.
 fn find_keys(
     args: &SourceArgs,
     environment: &Environment,
@@ -135,7 +136,7 @@ fn find_keys(
         let Some(secret_key) = secret_key else {
             let what = format!("--from-access-key {access_key} has no secret key");
             return Err(Failure::new(Exit::Usage, what).fix(format!(
-                "put it into the variable {SECRET_KEY}, or into a file that {SECRET_KEY}_FILE names"
+                "set {SECRET_KEY}, or set {SECRET_KEY}_FILE to a file that contains it"
             )));
         };
         let keys = keys(access_key, &secret_key, "--from-access-key");
@@ -168,9 +169,9 @@ fn find_keys(
             return Ok((profile.keys()?, or_first(region.or(profile.region()))));
         }
     }
-    let what = format!("no keys for the source {}", args.from);
+    let what = format!("no credentials for the source {}", args.from);
     Err(Failure::new(Exit::Denied, what).fix(format!(
-        "--from-profile NAME of the AWS tools, or set {ACCESS_KEY} and {SECRET_KEY}"
+        "pass an AWS profile with --from-profile NAME, or set {ACCESS_KEY} and {SECRET_KEY}"
     )))
 }
 
@@ -192,7 +193,7 @@ mod tests {
         }
     }
 
-    /// Access keys at the source and at ours.
+    /// Returns the access keys for the source and the destination.
     fn keys(args: &SourceArgs, variables: &[(&str, &str)]) -> Result<(String, String), Failure> {
         let mut variables = variables.to_vec();
         variables.push(("MINIKV_DATA_DIR", "/nonexistent"));
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_the_aws_tools_belong_to_one_server() {
+    fn aws_variables_apply_to_only_one_server() {
         let both = [AWS, ROOT].concat();
         assert_eq!(keys(&args(), &both).unwrap(), ("AWS".into(), "ROOT".into()));
         let alone = keys(&args(), &AWS).unwrap();
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_needs_no_place_on_the_command_line() {
+    fn secret_need_not_be_on_the_command_line() {
         let args = SourceArgs {
             from_access_key: Some("FLAG".into()),
             ..args()
@@ -246,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_is_not_copied_to_itself() {
+    fn store_cannot_be_imported_into_itself() {
         let environment = [&AWS[..], &[("MINIKV_ENDPOINT", "http://minio.test:9000")]].concat();
         let failure = keys(&args(), &environment).unwrap_err();
         assert_eq!(failure.exit, Exit::Usage);

@@ -1,13 +1,15 @@
-//! Copies one version of an object: its bytes go from one server to the other without being held in memory.
+//! Copies one version of an object, streaming it between the servers without buffering it in
+//! memory.
 //!
 //! ```text
-//!   ETag is an MD5      GET  ──> PUT, with it as Content-MD5: ours stores nothing else
-//!   it is none          the same with the source's checksum; without one, read twice, the first time for the MD5
+//!   ETag is an MD5      GET  ──> PUT with it as Content-MD5, so that the destination stores only matching data
+//!   ETag is not an MD5  the same with the source's checksum; without one, read twice, first to compute the MD5
 //!   in parts, or large  `parts`
 //! ```
 //! Always true:
-//! * what is stored here was compared with the source before it became visible;
-//! * a write names the object that it replaces, so it never replaces one that somebody else has just written.
+//! * copied data is verified against the source before it becomes visible;
+//! * a write is conditional on the object that it replaces, so it never replaces one that another
+//!   client has just written.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -27,15 +29,15 @@ use crate::object::checksum::Algorithm;
 use crate::object::etag::{unhex, unquoted};
 use crate::outbound::xml::Element;
 
-/// S3's code for bytes that are not what was announced.
+/// S3's code for data that does not match its checksum.
 pub const BAD_DIGEST: &str = "BadDigest";
 /// S3's code for a part of less than 5 MiB.
 const SMALL_PART: &str = "EntityTooSmall";
-/// Of one PUT.
+/// Maximum size of a single PUT.
 const MAX_PUT: u64 = 5 << 30;
 const MAX_TRIES: u32 = 5;
 
-/// What a write replaces.
+/// The object that a write replaces.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Current {
     /// There is no object, or a delete marker hides it.
@@ -56,14 +58,14 @@ pub enum Copied {
     Gone,
 }
 
-/// What came of one try.
+/// The result of one attempt.
 pub enum Tried {
     Copied(Copied),
-    /// The source has another object than it has listed.
+    /// The object at the source differs from the listed one.
     Changed(Seen),
 }
 
-/// What decides how an object is copied.
+/// The properties that determine how an object is copied.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Seen {
     pub etag: String,
@@ -71,7 +73,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// `listed`: its length, should the answer not tell it.
+    /// `listed` is the length to use if the response does not include one.
     pub fn of(headers: &HeaderMap, listed: u64) -> Seen {
         Seen {
             etag: etag_of(headers),
@@ -84,18 +86,18 @@ impl Seen {
     }
 }
 
-/// How much of the source's ETag the copy can have.
+/// How closely the copy can match the source's ETag.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Way {
-    /// The same.
+    /// The copy has the same ETag.
     SameEtag,
-    /// It is no MD5. An object in parts has the same parts.
+    /// The ETag is not an MD5. A multipart object keeps the same parts.
     OtherEtag,
     /// The source's parts are smaller than S3 allows.
     OwnParts,
 }
 
-/// Where a version is read.
+/// Identifies a version at the source.
 #[derive(Clone, Copy)]
 pub struct Place<'a> {
     pub key: &'a str,
@@ -107,9 +109,9 @@ pub struct Transfer<'a> {
     pub here: &'a Client,
     /// The bucket at the source.
     pub from: &'a str,
-    /// The bucket here.
+    /// The destination bucket.
     pub into: &'a str,
-    /// One for each object or part on its way.
+    /// One permit for each object or part in transit.
     pub permits: &'a Semaphore,
     pub uploads: &'a OpenUploads,
     pub progress: Progress,
@@ -125,7 +127,8 @@ impl Transfer<'_> {
     ) -> Result<Copied, Failure> {
         let place = Place { key, version };
         if version.is_marker {
-            // A second marker would be another version, and one over an object that is new here would hide it.
+            // A repeated delete would add a second marker, and a marker over an object newly
+            // written at the destination would hide it.
             let call = Call::new(Method::DELETE).bucket(self.into).key(key).once();
             let call = match current {
                 Current::Object { etag } => call.header("if-match", format!("\"{etag}\"")),
@@ -135,7 +138,7 @@ impl Transfer<'_> {
                         Err(failure) if failure.exit == Exit::NotFound => call,
                         Err(failure) => return Err(failure),
                         Ok(_) => {
-                            let what = "somebody has written it here meanwhile";
+                            let what = "another client wrote it at the destination in the meantime";
                             return Err(Failure::new(Exit::Precondition, what));
                         }
                     }
@@ -158,7 +161,7 @@ impl Transfer<'_> {
                 Ok(Tried::Copied(copied)) => return Ok(copied),
                 Ok(Tried::Changed(now)) => seen = now,
                 Err(failure) => match failure.code.as_deref() {
-                    // Damage on the way, or an ETag that is no MD5.
+                    // Corruption in transit, or an ETag that is not an MD5.
                     Some(BAD_DIGEST) if way == Way::SameEtag => way = Way::OtherEtag,
                     Some(SMALL_PART) if way != Way::OwnParts => way = Way::OwnParts,
                     _ => return Err(failure),
@@ -200,7 +203,7 @@ impl Transfer<'_> {
             .filter(|_| way == Way::SameEtag && !headers::has_opaque_etag(&head));
         let md5 = match of_etag {
             None if !has_checksum => {
-                // An answer that nobody reads would be cut off meanwhile.
+                // An unread response would time out in the meantime.
                 drop(body);
                 let same = call.header("if-match", format!("\"{}\"", seen.etag));
                 let md5 = self.md5(same.clone()).await?;
@@ -280,9 +283,9 @@ pub fn length(headers: &HeaderMap) -> Option<u64> {
     headers::text(headers, "content-length")?.parse().ok()
 }
 
-/// Whether the same may succeed later.
+/// Whether the failure is transient.
 pub fn is_passing(failure: &Failure) -> bool {
-    // Ours says RequestTimeout when the source has stopped in the middle.
+    // The destination returns RequestTimeout when the source stalls mid-transfer.
     let codes = ["RequestTimeout", "InternalError"];
     let code = failure.code.as_deref();
     failure.exit == Exit::Unavailable
@@ -290,17 +293,17 @@ pub fn is_passing(failure: &Failure) -> bool {
         || code.is_some_and(|code| codes.contains(&code))
 }
 
-/// Says which of the two servers it was.
+/// Attributes a failure to the source.
 pub fn at_source(mut failure: Failure) -> Failure {
     failure.what = format!("the source: {}", failure.what);
     failure
 }
 
-/// Some web servers answer everything with a page.
+/// Checks the root element, because some web servers respond to every request with an HTML page.
 pub fn expect(answer: &Element, name: &str) -> Result<(), Failure> {
     if answer.name == name {
         return Ok(());
     }
-    let what = format!("the answer is no <{name}> but <{}>", answer.name);
-    Err(Failure::new(Exit::Failure, what).fix("is it the address of an S3 server?"))
+    let what = format!("expected <{name}> in the response, but found <{}>", answer.name);
+    Err(Failure::new(Exit::Failure, what).fix("check that this is the address of an S3 server"))
 }
