@@ -1,10 +1,10 @@
-//! Contents that identify themselves, so that a reader can check them without a record of what was written.
+//! Self-describing contents, which a reader can verify without a record of what was written.
 //!
 //! ```text
 //!   seed u64 BE | size u64 BE | a block of pseudo-random bytes of that seed | block | ...   (one piece; at least 16 bytes)
 //! ```
-//! Blocks of a piece differ in their first 8 bytes only. So gigabytes are made and checked at the speed of a copy, even in a build without
-//! optimisation.
+//! The blocks of a piece differ only in their first 8 bytes, so gigabytes can be generated and
+//! checked at the speed of a copy, even in an unoptimized build.
 //!
 //! A content is a sequence of pieces: one for a PUT, one for each part of a completed upload, none for an empty object.
 //!
@@ -14,14 +14,14 @@ use std::fmt;
 
 use bytes::Bytes;
 
-/// Seed and size: the smallest piece.
+/// The size of the header (seed and size), which is also the smallest piece.
 pub const HEAD: u64 = 16;
 const BLOCK: usize = 4096;
 
-/// A run of bytes made from a seed.
+/// A byte sequence generated from a seed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Piece {
-    /// Decides the bytes. Each write of a test has another one.
+    /// Determines the bytes. Each write in a test uses a different seed.
     pub seed: u64,
     /// `HEAD` or more.
     pub size: u64,
@@ -69,7 +69,7 @@ impl fmt::Debug for Piece {
     }
 }
 
-/// splitmix64: no two seeds share a stretch of it that a test would notice.
+/// splitmix64: the sequences of two seeds do not overlap enough for a test to notice.
 fn next(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = *state;
@@ -83,12 +83,12 @@ fn next(state: &mut u64) -> u64 {
 pub struct Content(pub Vec<Piece>);
 
 impl Content {
-    /// Bytes in all.
+    /// Total length in bytes.
     pub fn len(&self) -> u64 {
         self.0.iter().map(|piece| piece.size).sum()
     }
 
-    /// No bytes.
+    /// Whether the content has no bytes.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -144,13 +144,13 @@ impl fmt::Debug for Content {
 pub struct WrongBytes {
     /// Offset of the piece or byte.
     pub at: u64,
-    /// Bytes in all.
+    /// Total length in bytes.
     pub len: u64,
     /// What is wrong there.
     pub what: String,
 }
 
-/// Recognises a content, and checks every byte.
+/// Parses a content and verifies every byte.
 pub fn read(bytes: &[u8]) -> Result<Content, WrongBytes> {
     let len = bytes.len() as u64;
     let wrong = |at: usize, what: String| WrongBytes {
@@ -168,7 +168,7 @@ pub fn read(bytes: &[u8]) -> Result<Content, WrongBytes> {
         let (Some(seed), Some(size)) = (word(at), word(at + 8)) else {
             return Err(wrong(
                 at,
-                "ends within the description of a piece".to_owned(),
+                "truncated piece header".to_owned(),
             ));
         };
         if size < HEAD || size > len - at as u64 {
@@ -180,7 +180,7 @@ pub fn read(bytes: &[u8]) -> Result<Content, WrongBytes> {
         if *found != expected
             && let Some(off) = (0..found.len()).find(|&i| found[i] != expected[i])
         {
-            return Err(wrong(at + off, format!("not those of {piece:?}")));
+            return Err(wrong(at + off, format!("expected the bytes of {piece:?}")));
         }
         pieces.push(piece);
         at += size as usize;
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_single_changed_or_missing_byte_is_seen() {
+    fn single_changed_or_missing_byte_is_detected() {
         let content = Content(vec![Piece::new(7, 16), Piece::new(8, 61)]);
         let bytes = content.bytes();
         assert_eq!(read(&bytes).unwrap(), content);
@@ -218,6 +218,6 @@ mod tests {
         let mut swapped = long.to_vec();
         let block = HEAD as usize + BLOCK;
         swapped[block..block + 2 * BLOCK].rotate_left(BLOCK);
-        assert!(read(&swapped).is_err(), "two blocks changed places");
+        assert!(read(&swapped).is_err(), "two blocks were swapped");
     }
 }

@@ -1,15 +1,15 @@
-//! Compares the usage that groups count with what a store shows.
+//! Compares the usage counters of the groups with the contents of the store.
 
 use crate::oracle::Seen;
 use crate::world::World;
 
-/// After a sweep, which removes what aborted uploads left.
+/// Sweeps first, to remove the leftovers of aborted uploads.
 pub async fn check(world: &World, seen: &Seen) -> Result<(), String> {
     world
         .node
         .sweep_now()
         .await
-        .map_err(|error| format!("a sweep is refused: {error}"))?;
+        .map_err(|error| format!("sweep failed: {error}"))?;
     let status = world.node.status().await;
     let mut counted = [0; 5];
     for usage in status.groups.iter().map(|group| &group.usage) {

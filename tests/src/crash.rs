@@ -8,8 +8,9 @@
 //!               -> before each disk operation of *that* recovery: power cuts -> recover, read, check
 //! ```
 //! Always true:
-//! * a crash state is checked against exactly the answers that clients had at that operation;
-//! * what a recovered node has shown may not change after a second crash;
+//! * a crash state is checked against exactly the responses that clients had received by that
+//!   operation;
+//! * data that a recovered node has returned must not change after a second crash;
 //! * a crash state has a name (`Label`), and the same name gives the same state in every run.
 //!
 //! Elsewhere: the steps (`steps`), what a power cut keeps (`env::sim::SimDisk`), the check (`oracle`).
@@ -36,7 +37,8 @@ struct Moment {
 
 type Moments = Arc<Mutex<Vec<Moment>>>;
 
-/// From now on, keeps disk and history before each operation. `lie`: syncs of paths that contain this do nothing.
+/// Starts recording the disk and the history before each operation. Syncs of paths that contain
+/// `lie` do nothing.
 fn record(moments: &Moments, disk: &SimDisk, ledger: &Ledger, lie: Option<&'static str>) {
     let (moments, ledger) = (moments.clone(), ledger.clone());
     disk.on_op(move |disk, op| {
@@ -58,7 +60,7 @@ fn record(moments: &Moments, disk: &SimDisk, ledger: &Ledger, lie: Option<&'stat
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Label {
     pub steps: String,
-    /// In order.
+    /// In chronological order.
     pub crashes: Vec<String>,
 }
 
@@ -89,9 +91,10 @@ pub struct Failure {
 /// The crash states that are checked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Selection {
-    /// One in so many of the states after one crash; 1 is all.
+    /// Check one in this many single-crash states. 1 checks all.
     pub once: u64,
-    /// One in so many of the states after a kill and a power cut during the recovery; 0: none.
+    /// Check one in this many states after a kill and then a power cut during recovery. 0 checks
+    /// none.
     pub twice: u64,
     /// Only this state, and those that lead to it.
     pub only: Option<String>,
@@ -165,7 +168,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// With a disk that does nothing on syncs of paths that contain `part`, and reports success. The enumeration must notice that.
+    /// Uses a disk that ignores syncs of paths containing `part` but reports success. The
+    /// enumeration must detect that.
     pub fn lying_about(self, part: &'static str) -> Walk<'a> {
         Walk {
             lie: Some(part),
@@ -186,7 +190,7 @@ impl<'a> Walk<'a> {
         };
         let (disk, ledger) = store.copy();
         let moments = Moments::default();
-        // From the first step on. Crashes of a start are enumerated in recoveries.
+        // Record from the first step. Crashes during startup are enumerated in the recoveries.
         self.shape = store.shape();
         let worked = phases::work(&disk, &ledger, steps, self.shape, || {
             record(&moments, &disk, &ledger, self.lie)
@@ -235,7 +239,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Recovers and checks a state, if it is selected. `again`: then the crash states of that recovery.
+    /// Recovers and checks a state, if it is selected. With `again`, also checks the crash states
+    /// of that recovery.
     fn judge(&mut self, label: Label, disk: impl FnOnce() -> SimDisk, known: &Oracle, again: bool) {
         self.tally.met += 1;
         if !self.selection.takes(&label) {

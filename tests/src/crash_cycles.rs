@@ -1,10 +1,11 @@
-//! One simulated node crashes again and again under concurrent clients: at any disk operation, at work or in recovery, by a kill or a
-//! power cut. The disk's speed varies, and the scheduler shuffles tasks. After each crash everything is read back and checked.
+//! Crashes one simulated node repeatedly under concurrent clients: at any disk operation, during
+//! normal work or recovery, by a kill or a power cut. Disk latency varies, and the scheduler
+//! shuffles tasks. After each crash, everything is read back and checked.
 //!
-//! The enumeration (`crash`) is complete for short sequences of steps. This finds bugs that take long ones, overlapping requests, or
-//! several crashes in a row.
+//! The enumeration (`crash`) is exhaustive for short sequences of steps. This module finds bugs
+//! that need long sequences, overlapping requests, or several crashes in a row.
 //!
-//! Always true: the seed decides everything, so `crash-cycles --seed N` repeats a failure.
+//! Always true: the seed determines everything, so `crash-cycles --seed N` reproduces a failure.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::phases;
 use crate::rng::Rng;
 use crate::world::{INLINE, World, small_options};
 
-/// Concurrent clients. Each has keys of its own.
+/// The number of concurrent clients. Each has its own keys.
 const CLIENTS: u64 = 6;
 const KEYS: u64 = 3;
 
@@ -30,11 +31,11 @@ pub struct Counts {
     pub checked: u64,
     /// Runs that crashed before that.
     pub crashed_early: u64,
-    /// Answered operations.
+    /// Operations that got a response.
     pub answered: u64,
 }
 
-/// Lets the node crash this often. The error says what was wrong, and in which run.
+/// Crashes the node `crashes` times. The error says what was wrong, and in which run.
 pub fn crash_cycles(seed: u64, crashes: u64) -> Result<Counts, String> {
     let mut rng = Rng::new(seed);
     let mut disk = SimDisk::new(seed);
@@ -77,7 +78,8 @@ pub fn crash_cycles(seed: u64, crashes: u64) -> Result<Counts, String> {
     Ok(counts)
 }
 
-/// One run up to its crash; the last run does not crash. Returns whether everything was checked, and the number of answers.
+/// One run up to its crash. The last run does not crash. Returns whether everything was checked,
+/// and the number of responses.
 fn one_run(
     disk: &SimDisk,
     ledger: &Ledger,
@@ -95,7 +97,7 @@ fn one_run(
         let world = match started.await {
             Err(_) => return Ok(()),
             Ok(Err(_)) if disk.crashed() => return Ok(()),
-            Ok(Err(error)) => return Err(format!("it does not start: {error}")),
+            Ok(Err(error)) => return Err(format!("the node failed to start: {error}")),
             Ok(Ok(world)) => world,
         };
         match disk.until_crash(phases::check_everything(&world)).await {

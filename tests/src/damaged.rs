@@ -1,6 +1,7 @@
-//! Runs a node on a damaged disk, and reports what it serves and refuses and what `status` says.
+//! Runs a node on a damaged disk, and reports what it serves, what it rejects, and what `status`
+//! says.
 //!
-//! Always true: a wrong answer, a panic and a hang are errors here. Tests add what else must hold.
+//! Always true: a wrong response, a panic or a hang is an error. Tests add their own assertions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,22 +23,22 @@ pub struct Outcome {
     /// Why the node did not start.
     pub stopped: Option<String>,
     pub found: DamagedReads,
-    /// Why a write was refused.
+    /// Why a write was rejected.
     pub write: Option<String>,
-    /// Damage, by `status`.
+    /// Damage reported by `status`.
     pub damage: Vec<String>,
-    /// Repaired damage, by `status`.
+    /// Repaired damage reported by `status`.
     pub repaired: Vec<String>,
-    /// Why groups do not read or write, by `status`.
+    /// Why groups cannot read or write, as reported by `status`.
     pub troubles: Vec<String>,
     /// The newest checkpoint of each group right after the start.
     pub checkpoints: BTreeMap<u16, u64>,
-    /// Entries that the start applied from the log.
+    /// Entries replayed from the log at startup.
     pub replayed: u64,
 }
 
 impl Outcome {
-    /// Whether the node answered every read and write.
+    /// Whether the node served every read and write.
     pub fn serves_everything(&self) -> bool {
         self.stopped.is_none()
             && self.found.refused.is_empty()
@@ -94,7 +95,7 @@ pub fn bytes_of(spot: &Spot) -> Vec<u64> {
     bytes
 }
 
-/// At most `most` spots, spread over all.
+/// Samples at most `most` spots evenly.
 pub fn some(spots: Vec<Spot>, most: usize) -> Vec<Spot> {
     let stride = spots.len().div_ceil(most).max(1);
     spots.into_iter().step_by(stride).collect()

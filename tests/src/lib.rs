@@ -1,8 +1,8 @@
-//! minikv's promises, checked from outside.
+//! Black-box checks of minikv's guarantees.
 //!
 //! ```text
-//!   model, oracle, content    what a store may show after a history of requests; contents that identify themselves
-//!   one simulated node        world (the node), client (asks, and keeps the history), observe and counts (read everything back),
+//!   model, oracle, content    what a store may show after a history of requests; self-describing contents
+//!   one simulated node        world (the node), client (sends requests, keeps the history), observe and counts (read everything back),
 //!                             steps (what the node does), phases (first start, work, recovery),
 //!                             crash (every crash of a few steps), crash_cycles (many crashes in a row),
 //!                             on_disk and damaged (flipped bits)
@@ -15,7 +15,7 @@
 
 #![allow(
     clippy::result_large_err,
-    reason = "a broken promise is reported once, with everything that is known about it"
+    reason = "a violation is reported once, with everything that is known about it"
 )]
 pub mod client;
 pub mod cluster;
@@ -42,18 +42,18 @@ pub mod sign;
 pub mod steps;
 pub mod world;
 
-/// Switches a planted bug on for the rest of the process, in a build that has some.
+/// Enables a planted bug for the rest of the process.
 #[cfg(feature = "planted")]
 pub fn plant(bug: &str) -> Result<(), String> {
     if minikv_core::planted::plant(planted::find(bug)?.name) {
         Ok(())
     } else {
-        Err("another bug is planted already".to_owned())
+        Err("another bug is already planted".to_owned())
     }
 }
 
-/// This build has none.
+/// Always fails, because this build has no planted bugs.
 #[cfg(not(feature = "planted"))]
 pub fn plant(_: &str) -> Result<(), String> {
-    Err("there are no bugs in this build; build it with --features planted".to_owned())
+    Err("this build has no planted bugs; build it with --features planted".to_owned())
 }

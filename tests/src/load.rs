@@ -1,13 +1,14 @@
-//! Concurrent clients of a real server that keep the history for the oracle. Each has keys of its own, with one request at a time for each
-//! key.
+//! Concurrent clients of a real server that record their history for the oracle. Each has its own
+//! keys, with one request at a time per key.
 //!
 //! ```text
-//!   begin in the oracle -> request -> answer -> end in the oracle        (killed in between: outcome unknown)
+//!   begin in the oracle -> request -> response -> end in the oracle        (killed in between: outcome unknown)
 //! ```
 //! A completed upload counts as the PUT of its parts. Uploads that were open when the server was killed are completed afterwards: their
 //! acknowledged parts must still be there.
 //!
-//! Always true: a 2xx is `Done`, a 507 `NotDone`, any other answer that a retry might change is `Unknown`.
+//! Always true: a 2xx is `Done`, a 507 is `NotDone`, and any other response that a retry might
+//! change is `Unknown`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,10 +24,10 @@ use crate::oracle::{Broken, Oracle, Outcome};
 use crate::s3::{Answer, S3};
 
 pub const BUCKET: &str = "load";
-/// The smallest part that may have another one behind it.
+/// The minimum size of a part other than the last.
 const PART: u64 = 5 << 20;
 
-/// What clients know of the server, over all its restarts.
+/// The clients' knowledge of the server, across all its restarts.
 #[derive(Clone, Default)]
 pub struct Known {
     pub ledger: Arc<Mutex<Oracle>>,
@@ -97,7 +98,7 @@ impl Known {
         Ok(answer)
     }
 
-    /// Makes an object from an upload of two parts.
+    /// Creates an object from a two-part upload.
     async fn upload(&self, s3: &S3, key: &str) -> Result<Answer, Broken> {
         let created = s3.create_upload(BUCKET, key).await;
         let Some(id) = created.ok().and_then(|reply| reply.element("UploadId")) else {
@@ -145,7 +146,7 @@ impl Known {
         Ok(())
     }
 
-    /// Overwrites, deletes and uploads until the server does not answer any more, or `until` is true.
+    /// Overwrites, deletes and uploads until the server stops responding or `until` returns true.
     pub async fn work(
         &self,
         s3: &S3,
@@ -221,7 +222,7 @@ impl Known {
         Ok(())
     }
 
-    /// Bytes of all objects. After `verify`.
+    /// The total size of all objects. Valid after `verify`.
     pub fn live_bytes(&self) -> u64 {
         let ledger = self.ledger.lock();
         let states = ledger.names().flat_map(|name| ledger.possible(name));
@@ -229,7 +230,7 @@ impl Known {
     }
 }
 
-/// The content of a key, recognised.
+/// Reads and verifies the content of a key.
 pub async fn read(s3: &S3, key: &str) -> Result<Option<Content>, String> {
     let answer = s3.get(BUCKET, key).await;
     match &answer {

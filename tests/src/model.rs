@@ -1,7 +1,7 @@
 //! The reference model that the store is compared with: a key has versions and open uploads, and each operation changes them.
 //!
-//! It knows no disk, log or time, and is small enough to be checked by reading. Keys do not depend on each other, so the state of a store
-//! is one `KeyState` for each key.
+//! It has no disk, log or time, and is small enough to verify by reading. Keys are independent, so
+//! the state of a store is one `KeyState` per key.
 //!
 //! Elsewhere: which operations happened (`oracle`), what the bytes are (`content`).
 
@@ -68,15 +68,16 @@ pub enum Op {
     CreateUpload(String),
     /// Adds or replaces a part.
     Part(String, u32, Piece),
-    /// Makes an object of the listed parts.
+    /// Creates an object from the listed parts.
     Complete(String, Vec<u32>),
     Abort(String),
-    /// Work of the node that no client can see: checkpoints, compaction, releases.
+    /// Background work that clients cannot see: checkpoints, compaction, releases.
     Housekeeping,
 }
 
 impl Op {
-    /// The key after the operation. `None`: it must be refused, and changes nothing. `versioned`: the bucket keeps old versions.
+    /// The key's state after the operation, or `None` if it must be rejected without effect.
+    /// `versioned` means that the bucket keeps old versions.
     pub fn apply(&self, before: &KeyState, versioned: bool) -> Option<KeyState> {
         let mut key = before.clone();
         match self {

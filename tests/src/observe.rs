@@ -1,7 +1,7 @@
-//! Reads a whole store through its API, every byte of it, and compares the answers with each other.
+//! Reads every byte of a store through its API, and cross-checks the responses.
 //!
-//! Always true: what is returned was read and recognised, and GET, HEAD and both kinds of listings agreed. Anything else is
-//! `Broken::Contradiction`.
+//! Always true: everything returned was read and verified, and GET, HEAD and both kinds of listing
+//! agreed. Anything else is `Broken::Contradiction`.
 
 use std::collections::BTreeMap;
 
@@ -86,7 +86,7 @@ pub async fn all(kv: &Kv) -> Result<Seen, ObserveError> {
             for part in found.parts {
                 let piece = Piece::of_etag(&part.etag).filter(|piece| piece.size == part.size);
                 let Some(piece) = piece else {
-                    return Err(contradiction(format!("{part:?} was never written so")));
+                    return Err(contradiction(format!("{part:?} does not match any written part")));
                 };
                 parts.insert(part.number, piece);
             }
@@ -131,7 +131,7 @@ pub async fn uploads(kv: &Kv, bucket: &Bucket) -> Result<Vec<Upload>, KvError> {
     }
 }
 
-/// A whole listing, page by page. Keys must be in order.
+/// Reads a whole listing, page by page. Keys must be sorted.
 pub async fn list(kv: &Kv, bucket: &Bucket, versions: bool) -> Result<Vec<Version>, ObserveError> {
     let mut all: Vec<Version> = Vec::new();
     loop {
@@ -197,7 +197,7 @@ async fn check_current(kv: &Kv, bucket: &Bucket, versions: &[Version]) -> Result
     Ok(())
 }
 
-/// Reads and recognises the bytes of a version, and for larger ones a range from the middle, too.
+/// Reads and verifies the data of a version. For larger ones, also reads a range from the middle.
 pub async fn content_of(kv: &Kv, version: &Version) -> Result<Content, ObserveError> {
     let name = text(&version.key);
     let size = version.new.size;
@@ -239,12 +239,12 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// What a damaged store still serves.
+/// The results of reading a damaged store.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct DamagedReads {
-    /// Right answers.
+    /// The number of correct responses.
     pub right: u64,
-    /// Refused requests, with the reasons.
+    /// Rejected requests, with the reasons.
     pub refused: BTreeMap<String, String>,
 }
 
@@ -265,7 +265,8 @@ impl DamagedReads {
     }
 }
 
-/// Asks for everything that was ever written, one request at a time. A request may be refused. A wrong answer is `Broken`.
+/// Requests everything that was ever written, one request at a time. A request may be rejected, but
+/// a wrong response is `Broken`.
 pub async fn read_damaged(kv: &Kv, known: &Oracle) -> Result<DamagedReads, Broken> {
     let mut found = DamagedReads::default();
     let mut buckets: BTreeMap<String, Bucket> = BTreeMap::new();

@@ -1,23 +1,24 @@
 //! Finds records, headers, payloads and files on a disk, so that a test can damage exactly one of them.
 //!
 //! Always true:
-//! * it shares no code with the store, and follows the documented formats (docs/formats/log.md, runs.md). So it also tests the documents;
-//! * a spot lies within written bytes, and flipping any of its bits damages nothing else.
+//! * it shares no code with the store and follows the documented formats (docs/formats/log.md,
+//!   runs.md), so it also tests the documentation;
+//! * a spot is within written bytes, and flipping any of its bits damages nothing else.
 
 use std::path::{Path, PathBuf};
 
 use minikv_core::env::sim::SimDisk;
 
-/// Bytes on the disk with one meaning.
+/// A byte range on the disk with a single meaning.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Spot {
     pub kind: Kind,
     pub path: PathBuf,
     pub at: u64,
     pub len: u64,
-    /// Of records.
+    /// For records only.
     pub group: u16,
-    /// Of records: the log index of the entry or stage.
+    /// For records only: the log index of the entry or stage.
     pub index: u64,
 }
 
@@ -116,10 +117,11 @@ pub fn spots(disk: &SimDisk) -> Vec<Spot> {
     spots
 }
 
-/// Without the last two batches of a stream: damage there may look like an unfinished write.
+/// Omits the last two batches of a stream, where damage may look like an unfinished write.
 ///
-/// The writer begins a batch once the one before it is fsynced, and its header says how far the stream is durable. A power cut may lose the
-/// last batch. Then the header of the last but one still tells damage before it from a torn tail.
+/// The writer begins a batch once the previous one is fsynced, and its header records how far the
+/// stream is durable. A power cut may lose the last batch. The header of the second-to-last batch
+/// then still distinguishes earlier damage from a torn tail.
 pub fn settled(spots: Vec<Spot>) -> Vec<Spot> {
     let is_log = |spot: &Spot| spot.path.extension().is_some_and(|end| end == "seg");
     let mut ends = std::collections::BTreeMap::new();

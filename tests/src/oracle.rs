@@ -1,18 +1,19 @@
-//! Checks whether the history of requests and answers explains what a store shows.
+//! Checks whether the history of requests and responses explains what a store shows.
 //!
-//! A client records every operation before it is sent (`begin`), and its outcome (`end`). From that the oracle keeps, for each key, the set
-//! of all states that the key may have. An acknowledged operation changes each of these states. One without an answer splits each state in
-//! two, because it may or may not have happened.
+//! A client records every operation before it is sent (`begin`), and then its outcome (`end`). From
+//! these, the oracle tracks the set of possible states of each key. An acknowledged operation
+//! changes each of these states. One without a response splits each state in two, because it may or
+//! may not have happened.
 //!
 //! ```text
-//!   put A: acked    put B: no answer    delete: acked    put C: no answer   |  crash  | what may be seen
+//!   put A: acked    put B: no reply     delete: acked    put C: no reply    |  crash  | what may be seen
 //!       {A}             {A, B}              {-}               {-, C}                      "-" or "C", never A or B
 //! ```
 //! Always true:
-//! * operations on one key are recorded in the order in which the store executed them, because a client sends only one at a time for each
-//!   key;
-//! * an answer that fits no state is reported when it arrives, not only after a crash;
-//! * a state that was seen may not change without another operation (`settle`).
+//! * operations on one key are recorded in execution order, because a client sends only one at a
+//!   time per key;
+//! * a response that matches no state is reported when it arrives, not only after a crash;
+//! * an observed state must not change without another operation (`settle`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,28 +24,28 @@ use crate::model::{KeyState, Name, Op};
 pub enum Outcome {
     /// Acknowledged.
     Done,
-    /// Refused because of the key's state (412, NoSuchUpload, …): nothing was changed.
+    /// Rejected because of the key's state (412, NoSuchUpload, …). Nothing was changed.
     Refused,
     /// 503 or 507: nothing was changed.
     NotDone,
-    /// No answer, or "outcome unknown".
+    /// No response, or "outcome unknown".
     Unknown,
 }
 
-/// A broken promise.
+/// A violated guarantee.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Broken {
     /// A key has a state that its history does not explain.
-    #[error("{name:?} shows {seen:?}; possible were only {possible:?}; its history: {history}")]
+    #[error("{name:?} shows {seen:?}, expected one of {possible:?}; history: {history}")]
     Unexplained {
         name: Name,
         seen: Box<KeyState>,
         possible: Vec<KeyState>,
         history: String,
     },
-    /// An answer fits none of the states that the key may have.
+    /// A response matches none of the key's possible states.
     #[error(
-        "{name:?}: {op:?} was answered {outcome:?}, with {possible:?} possible; its history: {history}"
+        "{name:?}: {op:?} returned {outcome:?}, but the possible states were {possible:?}; history: {history}"
     )]
     WrongAnswer {
         name: Name,
@@ -58,10 +59,10 @@ pub enum Broken {
     Contradiction(String),
 }
 
-/// What a store shows through its API.
+/// The contents of a store as seen through its API.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Seen {
-    /// Buckets and their keys; keys without anything are left out.
+    /// Buckets and their keys. Keys with no versions or uploads are omitted.
     pub buckets: BTreeMap<String, BTreeMap<String, KeyState>>,
 }
 
@@ -87,7 +88,7 @@ impl Seen {
 pub struct Oracle {
     buckets: BTreeMap<String, BucketRecord>,
     keys: BTreeMap<Name, KeyRecord>,
-    /// A transaction that is in flight or was never answered: all of it happened, or nothing.
+    /// A transaction that is in flight or never got a response. Either all of it happened, or none.
     transaction: Vec<(Name, Op)>,
 }
 
@@ -117,7 +118,7 @@ impl Default for KeyRecord {
 }
 
 impl Oracle {
-    /// Of an empty store.
+    /// An oracle for an empty store.
     pub fn new() -> Oracle {
         Oracle::default()
     }
@@ -144,7 +145,7 @@ impl Oracle {
         }
     }
 
-    /// `done`: the deletion was acknowledged. Otherwise it certainly did not happen.
+    /// `done` means that the deletion was acknowledged. Otherwise it definitely did not happen.
     pub fn end_bucket_deletion(&mut self, bucket: &str, done: bool) {
         if let Some(record) = self.buckets.get_mut(bucket) {
             record.may_exist = !done;
@@ -152,7 +153,7 @@ impl Oracle {
         }
     }
 
-    /// One transaction at a time, of keys without another operation in flight.
+    /// Only one transaction may be in flight, on keys with no other operation in flight.
     pub fn begin_transaction(&mut self, ops: &[(Name, Op)]) {
         assert!(self.transaction.is_empty(), "two transactions at a time");
         for (name, op) in ops {
@@ -179,7 +180,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// A transaction in doubt must be there as a whole or not at all.
+    /// A transaction in doubt must be visible either completely or not at all.
     fn check_transaction(&self, seen: &Seen) -> Result<(), Broken> {
         let shows = |outcome: Outcome| {
             self.transaction.iter().all(|(name, op)| {
@@ -198,7 +199,7 @@ impl Oracle {
             .map(|(name, _)| (name, seen.key(name)))
             .collect();
         Err(Broken::Contradiction(format!(
-            "a transaction of {:?} is neither there nor not there: {shown:?}",
+            "transaction {:?} is partially applied: {shown:?}",
             self.transaction
         )))
     }
@@ -219,7 +220,7 @@ impl Oracle {
         record.open = Some(op);
     }
 
-    /// An answer that cannot be right is an error.
+    /// Records an outcome. Returns an error if the response cannot be correct.
     pub fn end(&mut self, name: &Name, outcome: Outcome) -> Result<(), Broken> {
         let versioned = self.is_versioned(&name.bucket);
         let record = self.keys.entry(name.clone()).or_default();
@@ -243,7 +244,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// The store crashed: operations in flight will never be answered.
+    /// Records a crash of the store. Operations in flight will never get a response.
     pub fn crash(&mut self) {
         let open: Vec<Name> = self
             .keys
@@ -276,7 +277,7 @@ impl Oracle {
                 .is_some_and(|record| record.may_exist)
             {
                 return Err(Broken::Contradiction(format!(
-                    "bucket {bucket} was never made"
+                    "bucket {bucket} was never created"
                 )));
             }
         }
@@ -329,7 +330,7 @@ impl Oracle {
         })
     }
 
-    /// From now on only what was seen (and checked) is possible.
+    /// Narrows the possible states to those that were seen and checked.
     pub fn settle(&mut self, seen: &Seen) {
         for (bucket, record) in &mut self.buckets {
             record.may_exist = seen.buckets.contains_key(bucket);
@@ -440,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledged_write_that_is_gone_is_reported() {
+    fn lost_acknowledged_write_is_reported() {
         let done = Some(Outcome::Done);
         let oracle = oracle(&[(Op::Put(content(1)), done), (Op::Put(content(2)), done)]);
         assert!(oracle.check(&shows(Some(content(2)))).is_ok());
@@ -455,9 +456,10 @@ mod tests {
         );
     }
 
-    /// A write without an answer may be there or not, but only as a whole, and only until it was read.
+    /// A write without a response may or may not be visible, but only as a whole, and the first
+    /// read settles it.
     #[test]
-    fn a_write_without_an_answer_may_or_may_not_be_there() {
+    fn write_without_a_response_may_or_may_not_be_visible() {
         let mut oracle = oracle(&[
             (Op::Put(content(1)), Some(Outcome::Done)),
             (Op::Put(content(2)), Some(Outcome::Unknown)),
@@ -480,23 +482,23 @@ mod tests {
 
     /// A deleted object that comes back is as bad as a lost one.
     #[test]
-    fn a_deleted_object_that_comes_back_is_reported() {
+    fn deleted_object_that_reappears_is_reported() {
         let done = Some(Outcome::Done);
         let oracle = oracle(&[(Op::Put(content(1)), done), (Op::Delete, done)]);
         assert!(oracle.check(&shows(Some(content(1)))).is_err());
         assert!(oracle.check(&shows(None)).is_ok());
     }
 
-    /// "Precondition failed" for a key that cannot exist is a wrong answer by itself.
+    /// "Precondition failed" for a key that cannot exist is wrong in itself.
     #[test]
-    fn an_answer_that_no_state_explains_is_reported_at_once() {
+    fn impossible_response_is_reported_immediately() {
         let name = Name::new("b", "k");
         let mut oracle = oracle(&[]);
         oracle.begin(&name, Op::PutIfAbsent(content(1)));
         assert!(oracle.end(&name, Outcome::Refused).is_err());
     }
 
-    /// A transaction that was cut short is there with all it wrote, or with nothing of it.
+    /// An interrupted transaction is visible with all of its writes or none.
     #[test]
     fn half_a_transaction_is_reported() {
         let mut oracle = oracle(&[(Op::Put(content(1)), Some(Outcome::Done))]);
@@ -529,7 +531,7 @@ mod tests {
 
     /// An upload is invisible until it completes, then it is its listed parts and nothing else.
     #[test]
-    fn a_completed_upload_is_exactly_its_listed_parts() {
+    fn completed_upload_is_exactly_its_listed_parts() {
         let (one, two) = (Piece::new(1, 20), Piece::new(2, 20));
         let up = || "u".to_owned();
         let oracle = oracle(&[

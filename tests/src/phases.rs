@@ -1,7 +1,8 @@
-//! What one simulated node goes through: first start, work, recovery. Each phase is a function of a disk and a history. It runs a
-//! simulation of its own, and returns in words what went wrong.
+//! The phases of one simulated node: first start, work and recovery. Each phase is a function of a
+//! disk and a history. It runs its own simulation and returns a description of any failure.
 //!
-//! Always true: a phase ends with a killed node, not with an orderly shutdown. A panic and a node that hangs are failures.
+//! Always true: a phase ends by killing the node, not with a clean shutdown. A panic or a hang is a
+//! failure.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,7 +23,7 @@ use crate::world::{World, small_options, small_options_of};
 
 /// A transaction whose driver has died ends within this time.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
-/// A phase that takes longer hangs. In simulated time.
+/// A phase that takes longer than this in simulated time is considered hung.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// A store with contents, and its history.
@@ -45,9 +46,9 @@ impl PreparedStore {
         simulate(1, async {
             let options = small_options_of(shape.groups);
             let world = World::start(&disk, &options, ledger.clone()).await;
-            let world = world.map_err(|error| format!("a new node does not start: {error}"))?;
+            let world = world.map_err(|error| format!("a new node failed to start: {error}"))?;
             let prepared = steps::prepare(&world, shape).await;
-            prepared.map_err(|error| format!("a new node refuses to work: {error}"))?;
+            prepared.map_err(|error| format!("a new node rejected a request: {error}"))?;
             check_answers(&world.client)
         })?;
         Ok(PreparedStore {
@@ -56,20 +57,20 @@ impl PreparedStore {
         })
     }
 
-    /// A store that has been compacted, checkpointed and restarted, with entries behind the checkpoint. Its disk has every kind of record
-    /// that an undamaged node writes.
+    /// A store that has been compacted, checkpointed and restarted, with entries after the
+    /// checkpoint. Its disk has every kind of record that an undamaged node writes.
     pub fn aged() -> Result<PreparedStore, String> {
         let (mut disk, ledger) = PreparedStore::new()?.copy();
         for run in 0..2 {
             simulate(6 + run, async {
                 let world = World::start(&disk, &small_options(), ledger.clone()).await;
-                let world = world.map_err(|error| format!("it does not start: {error}"))?;
+                let world = world.map_err(|error| format!("the node failed to start: {error}"))?;
                 // The last start leaves votes that no later record repeats.
                 let aged = match run {
                     0 => steps::age(&world).await,
                     _ => steps::write_behind_checkpoint(&world, 900).await,
                 };
-                aged.map_err(|error| format!("it refuses to work: {error}"))?;
+                aged.map_err(|error| format!("the node rejected a request: {error}"))?;
                 check_answers(&world.client)
             })?;
             disk = disk.after_kill();
@@ -77,7 +78,7 @@ impl PreparedStore {
         Ok(PreparedStore::of(&disk, &ledger))
     }
 
-    /// What is on this disk now, all of it durable. With one data group.
+    /// A store with one data group, made from the current contents of this disk, all of it durable.
     pub fn of(disk: &SimDisk, ledger: &Ledger) -> PreparedStore {
         PreparedStore {
             disk: disk.after_power_cut(&Choice::All),
@@ -101,12 +102,12 @@ impl PreparedStore {
 pub fn first_start(disk: &SimDisk, ledger: &Ledger) -> Result<(), String> {
     simulate(1, async {
         let world = World::start(disk, &small_options(), ledger.clone()).await;
-        let world = world.map_err(|error| format!("a new node does not start: {error}"))?;
+        let world = world.map_err(|error| format!("a new node failed to start: {error}"))?;
         use_it(&world).await
     })
 }
 
-/// Starts the node and does the steps. `ready` is called between the two.
+/// Starts the node and runs the steps. `ready` is called between the two.
 pub fn work(
     disk: &SimDisk,
     ledger: &Ledger,
@@ -117,37 +118,38 @@ pub fn work(
     simulate(2, async {
         let options = small_options_of(shape.groups);
         let world = World::start(disk, &options, ledger.clone()).await;
-        let world = world.map_err(|error| format!("it does not start: {error}"))?;
+        let world = world.map_err(|error| format!("the node failed to start: {error}"))?;
         ready();
         for (place, step) in steps.iter().enumerate() {
             let done = step.run(&world, place, shape).await;
-            done.map_err(|error| format!("{step:?} is refused: {error}"))?;
+            done.map_err(|error| format!("{step:?} was rejected: {error}"))?;
         }
-        // So that crashes also hit background work after the last answer.
+        // So that crashes also hit background work after the last response.
         clock::sleep(Duration::from_secs(2)).await;
         check_answers(&world.client)
     })
 }
 
-/// Starts on what a crash left, checks everything, and uses the store.
+/// Starts on the disk that a crash left, checks everything, and uses the store.
 pub fn recover(disk: &SimDisk, ledger: &Ledger, shape: Shape) -> Result<(), String> {
     simulate(3, async {
         let options = small_options_of(shape.groups);
         let world = World::start(disk, &options, ledger.clone()).await;
-        let world = world.map_err(|error| format!("it does not start: {error}"))?;
+        let world = world.map_err(|error| format!("the node failed to start: {error}"))?;
         check_everything(&world).await?;
         if shape.groups > 1 {
             transactions_end(&world).await?;
         }
         let damage = world.node.status().await.damage;
         if !damage.is_empty() {
-            return Err(format!("nothing was damaged, and status says {damage:?}"));
+            return Err(format!("nothing was damaged, but status reports {damage:?}"));
         }
         use_it(&world).await
     })
 }
 
-/// Reads everything, and compares it with the history. What was seen may not change afterwards.
+/// Reads everything and compares it with the history. The observed state must not change
+/// afterwards.
 pub async fn check_everything(world: &World) -> Result<(), String> {
     let seen = observe::all(world.client.kv())
         .await
@@ -160,7 +162,7 @@ pub async fn check_everything(world: &World) -> Result<(), String> {
     crate::counts::check(world, &seen).await
 }
 
-/// Transactions that the crash interrupted end, and nothing that was seen changes by that.
+/// Transactions that the crash interrupted must finish without changing anything that was observed.
 async fn transactions_end(world: &World) -> Result<(), String> {
     let open = || {
         world
@@ -180,7 +182,7 @@ async fn transactions_end(world: &World) -> Result<(), String> {
         waited = true;
         clock::sleep(Duration::from_secs(5)).await;
         let swept = world.node.sweep_now().await;
-        swept.map_err(|error| format!("a sweep is refused: {error}"))?;
+        swept.map_err(|error| format!("sweep failed: {error}"))?;
     }
     match waited {
         true => check_everything(world).await,
@@ -188,10 +190,10 @@ async fn transactions_end(world: &World) -> Result<(), String> {
     }
 }
 
-/// A recovered store must accept a bucket, an object, and another one in its place.
+/// A recovered store must accept a bucket, an object, and an overwrite.
 async fn use_it(world: &World) -> Result<(), String> {
     let client = &world.client;
-    let refused = |error| format!("it refuses to work: {error}");
+    let refused = |error| format!("the node rejected a request: {error}");
     client
         .create_bucket("probe", false)
         .await
@@ -206,7 +208,7 @@ async fn use_it(world: &World) -> Result<(), String> {
     check_answers(client)
 }
 
-/// An error if an answer contradicts the history.
+/// Returns an error if a response contradicts the history.
 fn check_answers(client: &Client) -> Result<(), String> {
     match client.wrong_answers().first() {
         Some(broken) => Err(broken.to_string()),
@@ -214,7 +216,7 @@ fn check_answers(client: &Client) -> Result<(), String> {
     }
 }
 
-/// Runs one phase in a simulation of its own.
+/// Runs one phase in its own simulation.
 pub fn simulate(seed: u64, phase: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     simulate_in(Sim::new(seed), phase)
 }
@@ -237,5 +239,5 @@ pub fn simulate_in(
 fn message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or(panic.downcast_ref::<&str>().copied())
-        .unwrap_or("without words")
+        .unwrap_or("no message")
 }

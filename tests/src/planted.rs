@@ -18,7 +18,7 @@ pub struct PlantedBug {
     pub caught_by: CaughtBy,
 }
 
-/// Prefer a test: it takes a fraction of the time, and does not depend on the luck of a seed.
+/// Prefer a test: it takes a fraction of the time, and does not depend on a lucky seed.
 #[derive(Debug)]
 pub enum CaughtBy {
     /// A unit test of minikv-core, by its full path.
@@ -48,62 +48,62 @@ const fn bug(name: &'static str, effect: &'static str, caught_by: CaughtBy) -> P
 #[rustfmt::skip]
 pub static ALL: &[PlantedBug] = &[
     // Raft
-    bug("append-failure-is-success", "an append without an answer counts as stored, so an entry is committed without a majority", Integration("members", "consensus::isolated_leader_acknowledges_no_write")),
+    bug("append-failure-is-success", "an append without a response counts as stored, so an entry is committed without a majority", Integration("members", "consensus::isolated_leader_acknowledges_no_write")),
     bug("append-not-fsynced", "entries are acknowledged before their fsync", Integration("members", "consensus::write_waits_for_the_fsync_of_a_follower")),
     bug("apply-before-local-fsync", "an entry is applied before its record is durable on this node", Integration("members", "consensus::follower_applies_an_entry_only_after_its_own_fsync")),
     bug("leader-restored-at-start", "a leader that restarts continues without an election", Integration("members", "consensus::restarted_leader_does_not_continue_its_term")),
-    bug("pre-vote-granted-on-failure", "a pre-vote without an answer counts as granted", Integration("members", "consensus::isolated_follower_keeps_its_term")),
-    bug("read-before-applied", "a member answers a read before it has applied the read index", Integration("members", "reads::read_on_a_lagging_follower_sees_the_acknowledged_write")),
+    bug("pre-vote-granted-on-failure", "a pre-vote without a response counts as granted", Integration("members", "consensus::isolated_follower_keeps_its_term")),
+    bug("read-before-applied", "a member serves a read before it has applied the read index", Integration("members", "reads::read_on_a_lagging_follower_sees_the_acknowledged_write")),
     bug("read-gives-up-with-another", "a read fails with the round of another read that it had joined", Unit("node::read_tests::read_is_retried_when_the_round_that_it_joined_fails")),
     bug("read-without-round", "the leader returns its index without confirming that it leads", Integration("members", "reads::isolated_leader_answers_no_read")),
     bug("joined-read-round", "a read joins a round that began before it", Unit("group::read::tests::a_read_waits_for_a_round_that_begins_after_it")),
-    bug("list-without-round", "listings read this node's replicas without asking for a read index", Integration("members", "reads::isolated_node_answers_no_listing")),
+    bug("list-without-round", "listings read this node's replicas without requesting a read index", Integration("members", "reads::isolated_node_answers_no_listing")),
     bug("vote-for-a-shorter-log", "a node votes for a candidate with an older log", Integration("members", "consensus::follower_that_missed_a_write_is_not_elected")),
     bug("vote-not-fsynced", "a vote is sent before its fsync", Integration("members", "consensus::vote_is_granted_only_after_its_fsync")),
     // Lost files
     bug("lost-segment-not-noticed", "a member that lost its newest meta segment votes", Integration("lost_files", "cluster::a_member_without_its_newest_meta_segment_does_not_vote_away_acknowledged_writes")),
     bug("new-segment-not-in-manifest", "the manifest keeps naming the segment that the start found", Integration("lost_files", "single_node::a_lost_meta_segment_can_be_put_back")),
     // Snapshots
-    bug("applied-mark-behind", "the state names one applied entry less than it has", Unit("node::changes_tests::a_token_outlives_a_crash")),
+    bug("applied-mark-behind", "the state's applied index is one lower than it should be", Unit("node::changes_tests::a_token_outlives_a_crash")),
     bug("half-installed-snapshot", "a member switches to a snapshot before it has all payloads", Integration("scrub", "a_payload_missing_in_a_snapshot_is_read_from_another_member")),
     bug("install-keeps-old-overlay", "rows that no checkpoint held yet stay above an installed snapshot", Unit("engine::conformance::behaviour::on_native::installed_checkpoint_replaces_everything")),
-    bug("refused-state-is-installed", "a snapshot that openraft refused is remembered as installed", Unit("node::copies_tests::a_refused_snapshot_leaves_nothing_on_the_disk")),
+    bug("refused-state-is-installed", "a snapshot that openraft rejected is remembered as installed", Unit("node::copies_tests::a_refused_snapshot_leaves_nothing_on_the_disk")),
     // Boots
     bug("boot-lineage-ignored", "a higher boot number is enough, so an old copy of a disk is accepted after a few starts", Unit("node::boot::known::tests::a_disk_restored_from_an_old_copy_is_refused")),
     bug("boot-not-confirmed-before-vote", "a node votes and acknowledges entries before its boot is confirmed", Unit("node::boot::exchange::tests::a_member_that_comes_back_does_not_wait_for_removed_founders")),
     bug("boot-number-ignored", "every boot is confirmed", Unit("node::boot::known::tests::a_disk_restored_from_an_old_copy_is_refused")),
-    bug("reply-to-another-run", "a node takes answers to its earlier run", Unit("node::transport::tests::response_to_another_run_is_ignored")),
+    bug("reply-to-another-run", "a node accepts responses meant for its earlier run", Unit("node::transport::tests::response_to_another_run_is_ignored")),
     // Sessions
     bug("conditions-checked-by-the-gateway", "conditions are checked by a read before the write, not by apply", Integration("members", "retries::only_one_of_two_racing_creates_succeeds")),
     bug("retry-without-session", "a repeated command carries no session", Integration("members", "retries::create_succeeds_although_its_first_response_is_lost")),
     bug("session-result-not-looked-up", "apply executes a repeated command again", Unit("state::tests::sessions::a_second_delivery_gets_the_first_ones_answer")),
-    bug("unknown-is-not-done", "a command without an answer counts as not executed", Integration("members", "retries::write_without_any_response_has_an_unknown_outcome")),
+    bug("unknown-is-not-done", "a command without a response counts as not executed", Integration("members", "retries::write_without_any_response_has_an_unknown_outcome")),
     // State
     bug("apply-by-its-own-clock", "apply uses the clock of its node", Unit("state::tests::objects::last_modified_never_goes_back_within_a_key")),
     bug("bucket-delete-without-prepare-check", "a bucket that has objects can be deleted", Unit("state::tests::delete_bucket::a_bucket_with_something_in_it_stays_as_it_was")),
     bug("stale-bucket-epoch", "a group ignores that a command was planned with newer settings of the bucket", Unit("state::tests::objects::a_command_planned_with_other_facts_is_planned_anew")),
     bug("version-order-by-clock", "the version with the later clock is the newest", Integration("members", "reads::overwrite_wins_although_the_clocks_went_back")),
     // Transactions
-    bug("answer-before-the-commit", "the client is told \"done\" before the commit entry is committed", Unit("txn::model::search::one_transaction_survives_every_single_fault")),
+    bug("answer-before-the-commit", "the client receives \"done\" before the commit entry is committed", Unit("txn::model::search::one_transaction_survives_every_single_fault")),
     bug("commit-before-every-yes", "the coordinator commits once its own group has prepared", Unit("txn::model::search::one_transaction_survives_every_single_fault")),
     bug("commit-over-aborted", "a transaction commits after its abort was committed", Unit("state::tests::transactions::there_is_one_decision_and_a_late_pending_changes_nothing")),
     bug("no-record-is-aborted", "an intent without a transaction record is removed without committing the abort", Unit("txn::recovery::tests::only_a_record_decides")),
-    bug("participant-not-told", "the coordinator drops its record although a participant has not heard the outcome", Unit("node::tests::writes_over_several_groups_happen_together")),
+    bug("participant-not-told", "the coordinator drops its record although a participant has not received the outcome", Unit("node::tests::writes_over_several_groups_happen_together")),
     bug("pending-over-aborted", "a late `pending` is accepted after the abort was committed", Unit("state::tests::transactions::there_is_one_decision_and_a_late_pending_changes_nothing")),
     bug("reader-takes-the-old-value", "a reader that meets an intent returns the old value, whatever was decided", Unit("node::tests::writes_over_several_groups_happen_together")),
     bug("record-dropped-unconfirmed", "a transaction record is dropped before all participants have confirmed the outcome", Unit("state::tests::transactions::there_is_one_decision_and_a_late_pending_changes_nothing")),
-    bug("silence-is-an-abort", "a commit without an answer counts as aborted", Unit("txn::coordinator::tests::an_unknown_commit_is_never_proposed_again")),
+    bug("silence-is-an-abort", "a commit without a response counts as aborted", Unit("txn::coordinator::tests::an_unknown_commit_is_never_proposed_again")),
     bug("written-over-an-intent", "a write ignores the intent on its key", Unit("state::tests::transactions::an_intent_stops_every_other_write_until_it_is_decided")),
-    // The feed of changes
-    bug("change-position-by-sequence", "a change lies in the feed where its version got its sequence, not where it became visible", Unit("state::tests::changes::a_transaction_is_told_when_it_becomes_visible")),
-    bug("token-skips-a-group", "a token passes over the changes of a group for which a page had no room", Integration("members", "reads::small_pages_of_the_change_feed_skip_no_change")),
+    // Change feed
+    bug("change-position-by-sequence", "a change is positioned in the feed where its version got its sequence, not where it became visible", Unit("state::tests::changes::a_transaction_is_told_when_it_becomes_visible")),
+    bug("token-skips-a-group", "a token skips a group's changes that did not fit in the page", Integration("members", "reads::small_pages_of_the_change_feed_skip_no_change")),
     // Limits
     bug("debt-not-paid-first", "groups get shares although more is stored than the limit allows, so deletes pay for writes", Unit("state::deal::tests::a_limit_below_the_usage_deals_out_nothing")),
-    bug("freed-room-counts-twice", "a group may use what deletes free while the room is dealt out, and the deal counts it, too", Unit("state::tests::allowances::what_is_freed_while_the_room_is_dealt_out_waits_for_the_next_deal")),
-    bug("refused-while-room-moves", "a write is refused by what groups used at different times", Integration("quotas", "a_write_has_room_although_an_object_moves_meanwhile")),
-    // Times to live
+    bug("freed-room-counts-twice", "a group may use quota freed during an allocation, which also counts it", Unit("state::tests::allowances::what_is_freed_while_the_room_is_dealt_out_waits_for_the_next_deal")),
+    bug("refused-while-room-moves", "a write is rejected based on group usage measured at different times", Integration("quotas", "a_write_has_room_although_an_object_moves_meanwhile")),
+    // TTL
     bug("time-out-by-sequence", "a time-out removes the version that it has waited for, although that was renewed", Unit("state::tests::timers::a_renewal_always_wins_over_the_time_out_before_it")),
-    bug("timers-by-the-wall-clock", "a leader counts short times to live by its wall clock", Unit("leader::timers::tests::a_short_time_to_live_does_not_care_about_the_wall_clock")),
+    bug("timers-by-the-wall-clock", "a leader counts short TTLs by its wall clock", Unit("leader::timers::tests::a_short_time_to_live_does_not_care_about_the_wall_clock")),
     // Chunks
     bug("claim-below-majority", "a claim needs one copy only", Unit("state::tests::members::a_claim_needs_a_majority_and_the_rest_goes_on_the_short_list")),
     bug("claims-not-looked-for", "a member fetches only copies that are on the list of missing ones", Unit("store::repair_queue::tests::when_the_queue_is_full_everything_is_checked")),
@@ -113,17 +113,17 @@ pub static ALL: &[PlantedBug] = &[
     bug("frames-of-closed-stages-taken", "a member stores frames of stages that have ended", Integration("members", "copies::frame_that_arrives_after_its_object_was_released_is_not_kept")),
     bug("late-claim-applies", "a claim of a closed stage is applied", Unit("state::tests::objects::a_late_claim_of_an_abandoned_stage_dies")),
     bug("no-second-look-at-the-stage", "a frame is kept although its stage ended while it was written", Unit("store::stage_watch::tests::a_snapshot_ends_only_the_watches_before_it")),
-    bug("pins-ignored", "chunks are released although somebody still reads them", Integration("members", "moving::a_download_ends_although_its_node_lets_go_of_the_group")),
+    bug("pins-ignored", "chunks are released although they are still being read", Integration("members", "moving::a_download_ends_although_its_node_lets_go_of_the_group")),
     bug("reads-ask-nobody", "a GET does not ask other members for missing or damaged bytes", Integration("chunks", "damaged_chunks_are_read_from_another_member_and_repaired")),
-    bug("recovered-frames-not-judged", "frames that recovery found stay, even if nothing names them", Unit("node::sim_tests::a_copy_of_a_payload_that_nobody_names_is_not_kept")),
-    bug("released-at-once", "the next sweep releases freed chunks, whoever reads them", Integration("chunks", "a_clock_that_jumps_takes_nothing_from_a_reader")),
+    bug("recovered-frames-not-judged", "frames that recovery found stay, even if nothing refers to them", Unit("node::sim_tests::a_copy_of_a_payload_that_nobody_names_is_not_kept")),
+    bug("released-at-once", "the next sweep releases freed chunks even if they are being read", Integration("chunks", "a_clock_that_jumps_takes_nothing_from_a_reader")),
     bug("released-by-the-wall-clock", "a leader trusts the wall clock of the node that freed a chunk", Integration("chunks", "a_clock_that_jumps_takes_nothing_from_a_reader")),
     bug("short-list-not-kept", "a claim does not list missing copies", Unit("state::tests::members::a_claim_needs_a_majority_and_the_rest_goes_on_the_short_list")),
     // Membership changes
     bug("acknowledged-as-earlier-member", "copies count that a node acknowledged before it left the group and came back", Unit("state::tests::members::what_a_node_acknowledged_before_it_left_does_not_count_when_it_is_back")),
     bug("admit-without-confirmation", "a learner counts as a member before it has everything", Unit("state::tests::members::a_replacement_counts_only_after_it_has_everything")),
     bug("change-over-in-any-term", "what a leader saw of a membership change counts in later terms", Unit("state::tests::members::what_a_leader_saw_counts_in_its_term_only")),
-    bug("claim-counts-strangers", "a claim counts copies on nodes that are no members", Unit("state::tests::members::a_claim_needs_a_majority_and_the_rest_goes_on_the_short_list")),
+    bug("claim-counts-strangers", "a claim counts copies on nodes that are not members", Unit("state::tests::members::a_claim_needs_a_majority_and_the_rest_goes_on_the_short_list")),
     bug("data-removed-without-asking", "a node deletes its member once the directory names other nodes, without asking the group", Integration("members", "leaving::drained_node_keeps_its_copy_while_the_group_counts_on_it")),
     bug("learner-counts-as-member", "a claim counts the copy of a learner", Unit("state::tests::members::a_replacement_counts_only_after_it_has_everything")),
     bug("openraft-before-the-state", "openraft changes the voters before the state has", Unit("leader::membership::tests::a_change_that_is_not_wanted_any_more_is_undone")),
@@ -133,14 +133,14 @@ pub static ALL: &[PlantedBug] = &[
     bug("brought-back-with-the-old-vote", "a repaired member keeps the vote that it remembers", Integration("scrub", "member_that_lost_its_vote_continues_in_an_unused_term")),
     bug("damaged-voter-votes", "a member that lost its newest entries votes before it is repaired", Integration("damage", "an_old_vote_costs_nothing_and_without_the_newest_a_group_is_read_only")),
     bug("enospc-is-success", "a write to a full disk counts as done", Unit("engine::conformance::behaviour::on_native::failed_checkpoint_loses_nothing")),
-    bug("failed-fsync-is-tried-again", "a failed fsync is repeated, and then believed", Unit("log::tests::writing::a_failed_write_or_fsync_acknowledges_nothing_ever_again")),
+    bug("failed-fsync-is-tried-again", "a failed fsync is retried, and the retry is trusted", Unit("log::tests::writing::a_failed_write_or_fsync_acknowledges_nothing_ever_again")),
     bug("misdirected-read-not-noticed", "checksums do not cover the position of a record", Integration("members", "copies::misdirected_read_does_not_return_another_chunk")),
-    bug("records-behind-a-torn-one-believed", "recovery keeps records behind a torn one", Unit("log::tests::crashes::a_torn_tail_that_reaches_over_a_roll_leaves_a_prefix")),
+    bug("records-behind-a-torn-one-believed", "recovery keeps records after a torn one", Unit("log::tests::crashes::a_torn_tail_that_reaches_over_a_roll_leaves_a_prefix")),
     bug("recovered-tail-not-fsynced", "recovery uses the end of the log without another fsync", Unit("log::tests::crashes::a_power_cut_at_any_moment_of_recovery_loses_nothing")),
     bug("repair-writes-back-the-bad-copy", "a repair writes this node's own damaged bytes", Integration("members", "copies::repaired_copy_has_the_original_bytes")),
     bug("repaired-bytes-not-verified", "a member sends bytes for a repair without verifying them", Integration("members", "copies::object_that_is_damaged_on_every_member_is_not_served")),
     bug("scrubber-believes-without-looking", "the scrubber counts items that it did not read", Integration("scrub", "a_single_node_reports_damage_and_never_serves_it")),
-    bug("segment-unlinked-too-early", "a log segment is deleted before a checkpoint of the table of places", Unit("node::unlink_tests::segment_is_deleted_only_after_no_durable_location_refers_to_it")),
+    bug("segment-unlinked-too-early", "a log segment is deleted before a checkpoint of the location index", Unit("node::unlink_tests::segment_is_deleted_only_after_no_durable_location_refers_to_it")),
     bug("truncation-not-recorded", "a truncation is not written to the log", Unit("log::tests::damaging::a_damaged_entry_is_gone_once_it_is_purged_or_truncated")),
 ];
 

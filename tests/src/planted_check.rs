@@ -20,7 +20,7 @@ const TIMED_OUT: i32 = 124;
 const PANICKED: i32 = 101;
 
 impl Run {
-    /// Of a test binary that was asked for one test.
+    /// Interprets the output of a test binary that was run for one test.
     pub fn of_test(code: Option<i32>, output: &str) -> Run {
         let summary = output
             .lines()
@@ -36,7 +36,7 @@ impl Run {
         }
     }
 
-    /// Of `simulate --one`.
+    /// Interprets the output of `simulate --one`.
     pub fn of_seed(code: Option<i32>, output: &str) -> Run {
         let has = |start| output.lines().any(|line| line.starts_with(start));
         match code {

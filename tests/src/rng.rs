@@ -1,7 +1,7 @@
 //! Random choices of a test. The same seed makes the same choices in every run.
 //!
-//! Always true: whoever draws has a generator of its own, by a name (`Rng::named`). So a new fault or client does not change what the
-//! others do with the same seed.
+//! Always true: each consumer has its own named generator (`Rng::named`), so a new fault or client
+//! does not change what the others do with the same seed.
 
 /// splitmix64.
 #[derive(Clone, Debug)]
@@ -12,7 +12,7 @@ impl Rng {
         Rng(seed ^ 0x6d69_6e69_6b76)
     }
 
-    /// A generator for whoever has this name. The name is part of what a seed means: do not change it.
+    /// The generator for this name. The name is part of a seed's meaning, so do not change it.
     pub fn named(seed: u64, name: &str) -> Rng {
         let named = name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
@@ -39,7 +39,7 @@ impl Rng {
         self.below(100) < percent
     }
 
-    /// A generator for somebody else.
+    /// Derives an independent generator.
     pub fn fork(&mut self) -> Rng {
         Rng(self.next_u64())
     }
@@ -51,7 +51,7 @@ mod tests {
 
     /// A new fault or client must not change what the others do.
     #[test]
-    fn each_name_draws_numbers_of_its_own() {
+    fn each_name_has_its_own_sequence() {
         let first: Vec<u64> = (0..100)
             .map(|n| Rng::named(7, &format!("client {n}")).next_u64())
             .collect();

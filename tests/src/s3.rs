@@ -1,6 +1,7 @@
 //! An S3 client for tests: signed requests over HTTP/1.1.
 //!
-//! Always true: a request is sent once. If its connection breaks, the answer is `Answer::None`, and the outcome unknown.
+//! Always true: a request is sent once. If its connection breaks, the result is `Answer::None` and
+//! the outcome is unknown.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -28,7 +29,7 @@ pub struct S3 {
 #[derive(Clone, Debug)]
 pub enum Answer {
     Some(Reply),
-    /// The connection was refused, broke or timed out: why.
+    /// The connection was refused, broke or timed out. Holds the reason.
     None(String),
 }
 
@@ -45,7 +46,7 @@ impl Reply {
         elements(&self.body, name).into_iter().next()
     }
 
-    /// The ETag header as it stands.
+    /// The raw ETag header.
     pub fn etag(&self) -> String {
         let etag = self.headers.get("etag").and_then(|etag| etag.to_str().ok());
         etag.unwrap_or_default().to_owned()
@@ -69,7 +70,7 @@ impl Answer {
         }
     }
 
-    /// In words, for a message.
+    /// Describes the response for an error message.
     pub fn tell(&self) -> String {
         match self {
             Answer::Some(reply) => {
@@ -79,12 +80,13 @@ impl Answer {
                     String::from_utf8_lossy(&reply.body[..reply.body.len().min(400)])
                 )
             }
-            Answer::None(why) => format!("no answer: {why}"),
+            Answer::None(why) => format!("no response: {why}"),
         }
     }
 }
 
-/// The texts of all XML elements of this name; our answers nest none of those asked for.
+/// The text of all XML elements with this name. Our responses never nest the elements requested
+/// here.
 pub fn elements(xml: &[u8], name: &str) -> Vec<String> {
     let text = String::from_utf8_lossy(xml);
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
@@ -118,7 +120,7 @@ impl S3 {
         {
             Ok(Ok(reply)) => Answer::Some(reply),
             Ok(Err(why)) => Answer::None(why),
-            Err(_) => Answer::None(format!("no answer within {REQUEST_TIMEOUT:?}")),
+            Err(_) => Answer::None(format!("no response within {REQUEST_TIMEOUT:?}")),
         }
     }
 
@@ -155,8 +157,8 @@ impl S3 {
         })
     }
 
-    /// Announces a PUT of this length, and waits for leave to send the body (`Expect: 100-continue`). Returns the first status that
-    /// comes: 100, or that of a refusal.
+    /// Announces a PUT of this length and waits for permission to send the body
+    /// (`Expect: 100-continue`). Returns the first status received: 100, or that of a rejection.
     pub async fn announce(&self, bucket: &str, key: &str, len: u64) -> Result<u16, String> {
         use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
         let path = format!("/{bucket}/{key}");
@@ -262,7 +264,7 @@ impl S3 {
         }
     }
 
-    /// Opens an upload; its id is in the answer.
+    /// CreateMultipartUpload. The upload ID is in the response.
     pub async fn create_upload(&self, bucket: &str, key: &str) -> Answer {
         self.send(
             Method::POST,
@@ -272,7 +274,7 @@ impl S3 {
         .await
     }
 
-    /// UploadPart; its ETag is in the answer.
+    /// UploadPart. The ETag is in the response.
     pub async fn part(
         &self,
         bucket: &str,
@@ -302,7 +304,7 @@ impl S3 {
         let path = format!("/{bucket}/{key}?uploadId={}", escape(upload));
         let answer = self.send(Method::POST, &path, xml.into()).await;
         match &answer {
-            // Complete may answer 200 first and the error in the body.
+            // Complete may return 200 with an error in the body.
             Answer::Some(reply) if reply.element("Code").is_some() => {
                 Answer::None(format!("200 with an error: {}", answer.tell()))
             }

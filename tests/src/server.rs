@@ -38,8 +38,8 @@ pub fn binary(built: &str) -> PathBuf {
     std::env::var_os("MINIKV_BINARY").map_or_else(|| PathBuf::from(built), PathBuf::from)
 }
 
-/// A port that nobody else takes before the node listens on it: the system gives none below 32768 to those who ask for any, or connect
-/// somewhere.
+/// A port that no other process takes before the node listens on it, because the system never
+/// assigns ephemeral ports below 32768.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {
@@ -57,7 +57,8 @@ impl Setup {
         self.start_under(&[]).await
     }
 
-    /// As `start`, behind the command line of a program that runs others and gives them its process id.
+    /// Like `start`, but under a wrapper command that runs the server with the wrapper's process
+    /// ID.
     pub async fn start_under(&self, runner: &[String]) -> Result<Server, String> {
         let began = Instant::now();
         let mut child = self.spawn(runner)?;
@@ -124,7 +125,7 @@ impl Setup {
             .map_err(|error| format!("{}: {error}", self.binary.display()))
     }
 
-    /// The server's log, beside the data directory.
+    /// The server's log, next to the data directory.
     pub fn log(&self) -> PathBuf {
         self.data_dir.with_extension("log")
     }
@@ -158,7 +159,7 @@ impl Server {
         self.signal("TERM")
     }
 
-    /// STOP pauses the process, and CONT lets it go on.
+    /// Sends a signal. STOP pauses the process, and CONT resumes it.
     pub fn signal(&self, name: &str) -> Result<(), String> {
         let (signal, pid) = (format!("-{name}"), self.child.id().to_string());
         let sent = Command::new("kill").args([&signal, &pid]).status();
@@ -177,7 +178,7 @@ impl Server {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        Err(format!("it still runs after {within:?}"))
+        Err(format!("still running after {within:?}"))
     }
 
     /// An unsigned GET on the HTTP port: status and body.
@@ -203,7 +204,7 @@ impl Server {
         self.command(&["status"])
     }
 
-    /// What a command of minikv prints that asks this server.
+    /// The output of a minikv command run against this server.
     pub fn command(&self, args: &[&str]) -> Result<serde_json::Value, String> {
         let output = Command::new(&self.binary)
             .args(args)
@@ -236,13 +237,13 @@ impl Drop for Server {
     }
 }
 
-/// Bytes that a directory takes on the disk, by blocks, because segments are allocated in advance.
+/// A directory's disk usage in bytes, counted by blocks because segments are preallocated.
 pub fn disk_usage(dir: &Path) -> std::io::Result<u64> {
     use std::os::unix::fs::MetadataExt;
     let mut bytes = 0;
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
-        // The file may be deleted at this moment.
+        // The file may have just been deleted.
         let Ok(about) = entry.metadata() else {
             continue;
         };

@@ -1,6 +1,6 @@
-//! Signs a request as AWS' own clients do.
+//! Signs a request as AWS clients do.
 //!
-//! Here and not taken from the server: a build of the simulator needs no server then.
+//! The server's signing code is not reused, so that the simulator builds without the server.
 
 use std::time::SystemTime;
 
@@ -12,7 +12,8 @@ use aws_sigv4::http_request::{
 use aws_sigv4::sign::v4;
 use http::{HeaderMap, HeaderValue, Method, Uri};
 
-/// Adds a signature of now to the headers, which have `host`. It does not cover the body.
+/// Adds a signature with the current time to the headers, which must include `host`. The body is
+/// not signed.
 pub fn sign(
     keys: (&str, &str),
     method: &Method,

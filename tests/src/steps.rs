@@ -1,10 +1,13 @@
-//! Steps that one node can do in any order, and the store that they start from. `crash` enumerates the crashes of short sequences of them.
+//! Steps that one node can run in any order, and the store that they start from. `crash` enumerates
+//! the crashes of short sequences of them.
 //!
-//! All steps that change a key change the same one, "k", so that any two of them meet. Steps of clients are recorded. Steps of the node
-//! itself (roll, compaction, checkpoint, release) must be invisible.
+//! All steps that change a key change the same one, "k", so that any two of them interact. Client
+//! steps are recorded. The node's own steps (roll, compaction, checkpoint, release) must be
+//! invisible.
 //!
-//! Ten steps concern one group. The others need a store with two data groups: two-phase commits between groups of one node (pending,
-//! prepare, commit, abort, finish and drop, each an entry of its own), and an abandoned stage.
+//! Ten steps involve one group. The others need a store with two data groups: two-phase commits
+//! between groups of one node (pending, prepare, commit, abort, finish and drop, each a separate
+//! entry), and an abandoned stage.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,7 +25,7 @@ use crate::content::Piece;
 use crate::model::{Name, Op};
 use crate::world::{INLINE, SEGMENT, World};
 
-/// The names of the steps name crash states, and decide which of them are sampled.
+/// The variant names are part of the crash state names, and so determine which states are sampled.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Step {
     PutInline,
@@ -39,7 +42,7 @@ pub enum Step {
     Transact,
     /// One of the two is large: the prepare holds its stage, and the commit claims it.
     TransactChunked,
-    /// One group refuses, so the other one aborts what it prepared.
+    /// One group rejects, so the other aborts what it prepared.
     TransactRefused,
     /// A bucket with an open upload is deleted: prepared in the directory and in every group.
     DropBucket,
@@ -120,7 +123,7 @@ impl Step {
             .collect()
     }
 
-    /// Does the step. `place`: its place in the sequence.
+    /// Runs the step. `place` is its position in the sequence.
     pub async fn run(self, world: &World, place: usize, shape: Shape) -> Result<(), KvError> {
         let client = &world.client;
         let seed = 1000 + place as u64;
@@ -187,12 +190,13 @@ async fn other(client: &Client) -> Result<String, KvError> {
     Ok(other.unwrap_or_default())
 }
 
-/// Each place in a sequence has a bucket of its own to delete. It has no objects.
+/// Each position in a sequence has its own empty bucket to delete.
 fn empty_bucket(place: usize) -> String {
     format!("empty-{place}")
 }
 
-/// A transaction that is always refused, after one of its two groups has prepared it. Nothing of it may ever be visible.
+/// A transaction that is always rejected, after one of its two groups has prepared it. None of it
+/// may ever be visible.
 async fn refused(client: &Client, seed: u64) -> Result<(), KvError> {
     let bucket = client.bucket("b").await?;
     let other = other(client).await?;
@@ -224,7 +228,7 @@ fn key(key: &str) -> Name {
     Name::new("b", key)
 }
 
-/// Each place in a sequence has an upload of its own to complete, and one to abort.
+/// Each position in a sequence has one upload to complete and one to abort.
 fn upload(number: usize) -> String {
     format!("upload-{number}")
 }
@@ -251,7 +255,8 @@ async fn roll(client: &Client, disk: &SimDisk, seed: u64) -> Result<(), KvError>
     panic!("no segment was rolled by writing four times its size");
 }
 
-/// The newest meta segment. It is a spare, and another one comes when the log begins to write it.
+/// The newest meta segment. It is a spare, and another is created when the log starts writing to
+/// it.
 fn newest_segment(disk: &SimDisk) -> Option<PathBuf> {
     let files = disk.files().into_iter().map(|(path, _)| path);
     let is_meta = |path: &PathBuf| {
@@ -269,7 +274,7 @@ pub async fn prepare(world: &World, shape: Shape) -> Result<(), KvError> {
     client
         .run(&key("kept-chunked"), Op::Put(chunked(2).into()))
         .await?;
-    // Garbage for compaction and release, before a checkpoint and behind it.
+    // Garbage for compaction and release, both before and after a checkpoint.
     client.run(&key("k"), Op::Put(chunked(3).into())).await?;
     client.run(&key("k"), Op::Put(chunked(4).into())).await?;
     roll(client, &world.disk, 5).await?;
@@ -310,7 +315,8 @@ pub async fn prepare(world: &World, shape: Shape) -> Result<(), KvError> {
     Ok(())
 }
 
-/// Overwrites objects until compaction moves the live ones, makes a checkpoint, and writes a little behind it.
+/// Overwrites objects until compaction moves the live ones, takes a checkpoint, and writes a little
+/// after it.
 pub async fn age(world: &World) -> Result<(), KvError> {
     let client = &world.client;
     for round in 1..5 {

@@ -33,7 +33,7 @@ pub struct World {
 }
 
 impl World {
-    /// Starts a node on what the disk holds. Only inside a simulation.
+    /// Starts a node on the disk's current contents. Only inside a simulation.
     pub async fn start(
         disk: &SimDisk,
         options: &NodeOptions,
@@ -42,7 +42,7 @@ impl World {
         let scope = Scope::new("node");
         let started = scope.enter(Node::start(disk.env(), options.clone())).await;
         let Ok(node) = started else {
-            unreachable!("nobody else knows this scope");
+            unreachable!("no other code has this scope");
         };
         let node = node?;
         let client = Client::new(node.kv(), ledger);

@@ -1,6 +1,7 @@
-//! What holds for a flipped bit anywhere on the disk: no wrong byte is served, nothing that exists is called absent, nothing panics.
+//! With a bit flipped anywhere on the disk, no wrong byte is served, nothing that exists is
+//! reported as absent, and nothing panics.
 //!
-//! Elsewhere: what exactly each kind of damage costs (`damage.rs`, docs/damage.md).
+//! Elsewhere: the exact impact of each kind of damage (`damage.rs`, docs/damage.md).
 
 #![allow(clippy::unwrap_used)]
 
@@ -10,8 +11,8 @@ use minikv_tests::damaged::{Outcome, by_kind, bytes_of, run_on_damaged, some};
 use minikv_tests::phases::PreparedStore;
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
-fn a_flipped_bit_anywhere_never_gives_a_wrong_answer() {
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+fn flipped_bit_never_causes_a_wrong_response() {
     let store = PreparedStore::new().unwrap();
     let most = std::env::var("MINIKV_FLIPS").map_or(4, |most| most.parse().unwrap());
     let mut wrong = Vec::new();

@@ -1,13 +1,17 @@
-//! Damages the disk of a simulated node: flips bits, chooses files to lose, and finds places for misdirected reads.
+//! Damages the disk of a simulated node: flips bits, picks files to lose, and finds offsets for
+//! misdirected reads.
 //!
-//! A cluster survives damage as long as an intact copy of every acknowledged byte is left. Three nodes acknowledge with two copies, so
-//! only one disk may be damaged: the same one for a whole seed, and never while another node has lost its disk. Bits flip there again and
-//! again, anywhere except in
-//! * the newest records: damage there cannot be told from a torn tail (docs/damage.md);
-//! * both copies of a small file, of a manifest, or of a run of the table of places: then a node does not start, or does not find its
-//!   contents, and has to be replaced. Only one copy is damaged, always the same one.
+//! A cluster survives damage as long as one intact copy of every acknowledged byte remains. Three
+//! nodes acknowledge with two copies, so only one disk may be damaged: the same one for a whole
+//! seed, and never while another node has lost its disk. Bits flip on it repeatedly, anywhere
+//! except in
+//! * the newest records, where damage is indistinguishable from a torn tail (docs/damage.md);
+//! * both copies of a small file, a manifest, or an SSTable of the location index. The node would
+//!   fail to start or to find its data, and would have to be replaced. Only one copy is damaged,
+//!   always the same one.
 //!
-//! Elsewhere: full, failing and stalled disks (`nodes`). They lose no acknowledged write, so any node may have one, and several at a time.
+//! Elsewhere: full, failing and stalled disks (`nodes`). They lose no acknowledged write, so any
+//! number of nodes may have one at a time.
 
 use std::path::{Path, PathBuf};
 
@@ -24,9 +28,9 @@ pub enum Rot {
     Frames,
     /// Inline contents.
     Payloads,
-    /// One copy of a run, manifest or small file.
+    /// One copy of an SSTable, manifest or small file.
     OneCopy,
-    /// The same byte in both copies of a group's run.
+    /// The same byte in both copies of a group's SSTable.
     BothCopies,
     /// Entries and votes of the log.
     Log,
@@ -61,8 +65,8 @@ fn is_of(rot: Rot, kind: Kind, twin: bool) -> bool {
     }
 }
 
-/// Flips one to three bits. `twin`: in the second copy, where only one may be damaged. Returns what was damaged; `None`: the disk has no
-/// such bytes.
+/// Flips one to three bits. Where only one copy may be damaged, `twin` selects the mirror copy.
+/// Returns what was damaged, or `None` if the disk has no such data.
 pub fn rot(disk: &SimDisk, rot: Rot, twin: bool, rng: &mut Rng) -> Option<String> {
     let all = settled(spots(disk));
     if rot == Rot::BothCopies {
@@ -99,7 +103,7 @@ fn rot_both(disk: &SimDisk, all: &[Spot], rng: &mut Rng) -> Option<String> {
     Some(format!("both copies at {at} of {}", run.path.display()))
 }
 
-/// A segment, or one copy of a file that has two. `twin`: as for `rot`.
+/// Picks a segment, or one copy of a mirrored file. `twin` is as for `rot`.
 pub fn file_to_lose(disk: &SimDisk, twin: bool, rng: &mut Rng) -> Option<(PathBuf, Loss)> {
     let mut files = match rng.below(4) {
         0 => used_segments(disk, "meta").pop().into_iter().collect(),

@@ -1,8 +1,11 @@
-//! Slow downloads after the faults: one through each node, of an object that is overwritten or deleted once its first bytes have come.
+//! Slow downloads after the faults, one through each node. Each object is overwritten or deleted
+//! once its first bytes have arrived.
 //!
 //! Always true:
-//! * a download takes longer than freed chunks are kept, so it ends only if the leader hears that they are still read;
-//! * an operator may move groups meanwhile, and drain the node. Only a node that dies or is removed may cut its clients off.
+//! * a download takes longer than freed chunks are kept, so it completes only if the leader is
+//!   notified that they are still being read;
+//! * an operator may move groups and drain the node in the meantime. Only a node that crashes or is
+//!   removed may cut off its clients.
 
 use std::time::Duration;
 
@@ -18,12 +21,12 @@ use super::trace::Trace;
 
 /// The prefix of their keys.
 pub const PREFIX: &str = "download-";
-/// Frames are read ahead. Of so many bytes most are still to be read when the object goes.
+/// Frames are read ahead. At this size, most of the object is still unread when it is removed.
 const MIN_BYTES: usize = 100 << 10;
 /// Twice as long as these nodes keep freed chunks.
 const PAUSE: Duration = Duration::from_secs(30);
 
-/// Downloads that are under way.
+/// Downloads in progress.
 pub struct Downloads(Vec<task::JoinHandle<Option<String>>>);
 
 impl Downloads {
@@ -40,7 +43,7 @@ impl Downloads {
                     Ok(Err(error)) if !nodes.is_removed(node) => {
                         Some(format!("a slow download through node {node}: {error}"))
                     }
-                    // It was removed, or died.
+                    // The node was removed or crashed.
                     _ => {
                         trace.say(format!("node {node} ended a slow download"));
                         None
@@ -51,7 +54,7 @@ impl Downloads {
         Downloads(through.iter().map(begin).collect())
     }
 
-    /// Waits for their ends. Returns what was broken.
+    /// Waits for all downloads to finish. Returns the violations.
     pub async fn end(self) -> Vec<String> {
         let mut broken = Vec::new();
         for download in self.0 {
@@ -64,21 +67,21 @@ impl Downloads {
     }
 }
 
-/// A value of an object with many chunks.
+/// A value whose object has many chunks.
 fn value_of(node: u64) -> Value {
     let long = |value: &Value| is_large(*value) && content(*value).len() >= MIN_BYTES;
     (1_000_000 * node..).find(long).unwrap_or_default()
 }
 
-/// The error: it was cut off, or wrong bytes came.
+/// Returns an error if the download was cut off or returned wrong data.
 async fn download(kv: Kv, bucket: Bucket, node: u64, trace: Trace) -> Result<(), KvError> {
     let key = Bytes::from(format!("{PREFIX}{node}"));
     let bytes = content(value_of(node));
     let (mut pieces, first) = match begin(&kv, &bucket, &key, bytes.clone()).await {
         Ok(begun) => begun,
         Err(error) => {
-            // A node that is joining may fail. `progress` judges the others.
-            trace.say(format!("node {node} begins no slow download: {error}"));
+            // A joining node may fail. `progress` checks the others.
+            trace.say(format!("node {node} could not start a slow download: {error}"));
             return Ok(());
         }
     };
@@ -91,7 +94,7 @@ async fn download(kv: Kv, bucket: Bucket, node: u64, trace: Trace) -> Result<(),
             deleted.map(drop)
         }
     };
-    trace.say(format!("what node {node} sends slowly is gone: {gone:?}"));
+    trace.say(format!("the object being downloaded from node {node} was removed: {gone:?}"));
     clock::sleep(PAUSE).await;
     while let Some(piece) = pieces.next().await {
         read.extend_from_slice(&piece?);
@@ -99,13 +102,13 @@ async fn download(kv: Kv, bucket: Bucket, node: u64, trace: Trace) -> Result<(),
     match read == bytes {
         true => Ok(()),
         false => Err(KvError::Damaged(format!(
-            "{} bytes came, not those of the object",
+            "received {} bytes that do not match the object",
             read.len()
         ))),
     }
 }
 
-/// Writes the object, and begins to read it. Returns the first piece, and the stream of the others.
+/// Writes the object and starts reading it. Returns the first piece and a stream of the rest.
 async fn begin(
     kv: &Kv,
     bucket: &Bucket,
@@ -114,7 +117,7 @@ async fn begin(
 ) -> Result<(ContentStream, Bytes), KvError> {
     put_bytes(kv, bucket, key.clone(), bytes, "download").await?;
     let version = kv.head(bucket, key, &VersionSelector::Current).await?;
-    let not_there = || KvError::Unavailable("it is not there".to_owned());
+    let not_there = || KvError::Unavailable("the object is missing".to_owned());
     let version = version.ok_or_else(not_there)?;
     let mut pieces = kv.content(&version, 0..version.new.size);
     let first = pieces.next().await.ok_or_else(not_there)??;

@@ -8,7 +8,7 @@ use std::str::FromStr;
 pub enum Fault {
     /// A node is killed and starts again later. Its disk keeps everything that was written.
     Kill,
-    /// A node loses power. Of the unsynced writes any part is lost or torn.
+    /// A node loses power. Any part of the unsynced writes may be lost or torn.
     Power,
     /// All nodes crash at once.
     PowerAll,
@@ -16,11 +16,11 @@ pub enum Fault {
     Pause,
     /// The network is partitioned. Sometimes one node reaches both sides.
     Partition,
-    /// No message gets from one node to another one, in that direction.
+    /// Messages from one node to another are dropped, in one direction only.
     OneWay,
     /// A leader is cut off from all others, or can only send, or only receive.
     Isolate,
-    /// Messages are slow and overtake each other.
+    /// Messages are delayed and reordered.
     Delay,
     /// Messages get lost.
     Lose,
@@ -28,19 +28,20 @@ pub enum Fault {
     Double,
     /// A disk is slow.
     SlowDisk,
-    /// The clocks of a node run too fast or too slow, from its next start on.
+    /// A node's clocks run too fast or too slow after its next start.
     Drift,
     /// A wall clock jumps.
     WallJump,
     /// A node loses power right after it voted, acknowledged entries, or truncated its log (`raft_events`).
     Aimed,
-    /// A node's disk is restored from an old copy. The node must not take part any more.
+    /// A node's disk is restored from an old copy. The node must no longer participate.
     Rollback,
-    /// A node comes back with an empty disk. It must not take part any more.
+    /// A node restarts with an empty disk. It must no longer participate.
     Wipe,
     /// A disk is full for a while.
     Full,
-    /// Reads, writes and fsyncs of a disk fail now and then. In a quarter of the seeds, writes and fsyncs fail during a restart instead.
+    /// Reads, writes and fsyncs on a disk fail intermittently. In a quarter of the seeds, writes
+    /// and fsyncs fail during a restart instead.
     Eio,
     /// The fsyncs of a disk hang for a while.
     Hang,
@@ -48,19 +49,22 @@ pub enum Fault {
     Rot,
     /// A file is removed, emptied or truncated, on the same disk as for `Rot`.
     LostFile,
-    /// Some reads of a disk return bytes from another place.
+    /// Some disk reads return data from the wrong offset.
     Misdirected,
-    /// Nodes join, drain, are removed and replaced all the time (`operator`).
+    /// Nodes constantly join, drain, and are removed or replaced (`operator`).
     Membership,
-    /// `Wipe`, right after an upload through that node, of which the other nodes have as few copies as possible.
+    /// `Wipe`, right after an upload through that node, when the other nodes have as few copies as
+    /// possible.
     WipeHolder,
     /// The driver of a transaction crashes between two of its steps.
     DriverDeath,
-    /// The driver of a transaction pauses for longer than others wait for it; or `pending` or `commit` is late, or its answer lost.
+    /// The driver of a transaction pauses for longer than others wait for it, or `pending` or
+    /// `commit` is delayed or its response is lost.
     DriverDelay,
     /// A gateway crashes between two steps of an upload.
     GatewayDeath,
-    /// A gateway pauses in an upload until its stage has ended; or the claim is late, or its answer lost.
+    /// A gateway pauses during an upload until its stage has ended, or the claim is delayed or its
+    /// response is lost.
     GatewayDelay,
     /// Another member becomes leader in the middle of a transaction or an upload.
     LeaderMoves,
@@ -68,11 +72,11 @@ pub enum Fault {
     KillThenPower,
     /// Frames do not get through to a node; everything else does.
     FramesLost,
-    /// The answers to one run of a node reach its next run.
+    /// Responses meant for one run of a node are delivered to its next run.
     LateReplies,
     /// A group learns late that a bucket has changed.
     FactsLate,
-    /// A group learns late that the room of a quota is dealt out anew, and others in time.
+    /// One group learns late of a quota reallocation, while the others learn of it in time.
     DealsLate,
 }
 
@@ -175,7 +179,8 @@ impl fmt::Display for Faults {
 impl FromStr for Faults {
     type Err = String;
 
-    /// Names with commas between them, or `none`. `all` and `disks` stand for several faults.
+    /// Parses a comma-separated list of names, or `none`. `all` and `disks` stand for several
+    /// faults.
     fn from_str(names: &str) -> Result<Faults, String> {
         let mut faults = Faults::none();
         for name in names.split(',').filter(|name| *name != "none") {
@@ -187,7 +192,7 @@ impl FromStr for Faults {
                     let (_, fault) = known.ok_or_else(|| {
                         let names: Vec<&str> = ALL.iter().map(|(name, _)| *name).collect();
                         let names = names.join(", ");
-                        format!("{name} is no fault; there are all, disks, none, {names}")
+                        format!("unknown fault {name}; valid names are all, disks, none, {names}")
                     })?;
                     faults.0.insert(*fault, 1);
                 }

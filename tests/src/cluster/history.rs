@@ -1,6 +1,6 @@
-//! The history of clients' calls and their answers.
+//! The history of client calls and their responses.
 //!
-//! Always true: a call is recorded before it is sent. A call without an answer stays open.
+//! Always true: a call is recorded before it is sent. A call without a response stays open.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::trace::{now, seconds};
 
-/// Names what was written. Every write has a value of its own.
+/// Identifies what was written. Every write has a unique value.
 pub type Value = u64;
 
 /// A condition of a write.
@@ -25,14 +25,14 @@ pub enum Only {
 pub enum What {
     Put(Value, Only),
     Delete,
-    /// A GET, or the key's line in a listing.
+    /// A GET, or the key's entry in a listing.
     Read,
 }
 
-/// What the answer was.
+/// The response to a call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Told {
-    /// No answer, or "outcome unknown": the call may take effect at any later time, or never.
+    /// No response, or "outcome unknown". The call may take effect at any later time, or never.
     Nothing,
     Done,
     /// The condition did not hold.
@@ -93,7 +93,7 @@ impl History {
         Open(calls.len() - 1)
     }
 
-    /// Records a call that began at `called` and was answered now.
+    /// Records a call that began at `called` and has just returned.
     pub fn told(&self, client: u64, key: u64, what: What, called: u64, told: Told) {
         self.calls.lock().push(Some(Call {
             client,
@@ -114,12 +114,12 @@ impl History {
         }
     }
 
-    /// Removes a call that certainly had no effect.
+    /// Removes a call that definitely had no effect.
     pub fn never_happened(&self, open: Open) {
         self.calls.lock()[open.0] = None;
     }
 
-    /// The calls of one key, by time. Reads without an answer are left out.
+    /// The calls on one key, sorted by time. Reads without a response are omitted.
     pub fn of_key(&self, key: u64) -> Vec<Call> {
         let calls = self.calls.lock();
         let mut of_key: Vec<Call> = calls

@@ -1,12 +1,17 @@
-//! Clients of buckets that are always full, or nearly, while their limits and those of their tenants change.
+//! Clients of buckets that are always at or near their quota, while the bucket and tenant quotas
+//! change.
 //!
 //! Always true:
-//! * every object has a key of its own and is written once, so the calls alone say how much is stored at least and at most;
-//! * sizes and limits are whole units, so the last room holds exactly one more object, and a single one too many breaks the limit;
-//! * calls come in bursts through all nodes, because a limit can only break where they compete for the last room;
-//! * a call without an answer leaves open what is stored. So the next burst mostly goes to a new bucket of a new tenant.
+//! * every object has its own key and is written once, so the calls alone give lower and upper
+//!   bounds on usage;
+//! * sizes and limits are whole units, so the last free capacity fits exactly one more object, and
+//!   one too many exceeds the limit;
+//! * calls arrive in bursts through all nodes, because a limit can only be exceeded when they
+//!   compete for the last capacity;
+//! * a call without a response leaves the usage uncertain, so the next burst usually goes to a new
+//!   bucket of a new tenant.
 //!
-//! Elsewhere: what must hold (`invariants::limits`).
+//! Elsewhere: the invariants (`invariants::limits`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,19 +35,19 @@ use super::trace::{now, seconds};
 use crate::invariants::limits;
 use crate::rng::Rng;
 
-/// The size of most objects. The others have several.
+/// The size of most objects. The others are a multiple of it.
 const UNIT: u64 = 1 << 10;
-/// Objects of this size are written in chunks, under a stage that holds room for as long as it is open.
+/// Objects of this size are written in chunks, under a stage that reserves quota while it is open.
 pub const LARGE: u64 = 9 * UNIT;
-/// What a new bucket gets, and has room for.
+/// The number of objects initially written to a new bucket, all of which fit.
 const FIRST_OBJECTS: u64 = 4;
 const GROUPS: u64 = DATA_GROUPS as u64;
-/// Between two bursts, at most.
+/// The maximum pause between two bursts.
 const PAUSE_MS: u64 = 1_000;
 /// The calls of a burst begin within this time.
 const BURST_MS: u64 = 30;
 
-/// Whose limit.
+/// The owner of a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Whose {
     Bucket,
@@ -59,9 +64,9 @@ pub enum Asked {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Told {
-    /// No answer, or one that leaves open what happened.
+    /// No response, or one that leaves the outcome unknown.
     Nothing,
-    /// It certainly did not happen, for another reason than the limit.
+    /// It definitely did not happen, for a reason other than the limit.
     NotDone,
     Done,
     /// QuotaExceeded.
@@ -95,28 +100,28 @@ pub struct Limits {
     calls: Arc<Mutex<Vec<Vec<Call>>>>,
 }
 
-/// What a client knows of its bucket.
+/// A client's view of its bucket.
 struct Known {
     bucket: usize,
     id: BucketId,
-    /// Whose limit mostly changes.
+    /// The owner whose limit usually changes.
     whose: Whose,
-    /// What may be stored, with its size.
+    /// Objects that may be stored, with their sizes.
     stored: Vec<(Value, u64)>,
-    /// Some call had no answer.
+    /// Some call got no response.
     is_unsure: bool,
 }
 
-/// Calls that are made one after the other.
+/// Calls that are made sequentially.
 type Line = Vec<Asked>;
 
 impl Known {
-    /// The data group that has the object of this value.
+    /// The data group that stores the object with this value.
     fn group_of(&self, value: Value) -> u64 {
         u64::from(VShard::of(self.id, &key_of(value)).0) % GROUPS
     }
 
-    /// Up to so many of the objects in these groups.
+    /// Picks up to `count` objects from the selected groups.
     fn some(&self, count: u64, is_meant: impl Fn(u64) -> bool, rng: &mut Rng) -> Vec<(Value, u64)> {
         let stored = self.stored.iter().copied();
         let mut left: Vec<_> = stored
@@ -128,7 +133,7 @@ impl Known {
     }
 }
 
-/// Of a bucket and of its tenant.
+/// The name of a bucket and of its tenant.
 fn name_of(bucket: usize) -> String {
     format!("limited-{bucket}")
 }
@@ -148,18 +153,18 @@ impl Limits {
     /// A limit needs the newest cluster version.
     pub async fn prepare(&self) -> Result<(), String> {
         let Some((_, scope)) = self.clients.nodes.access(1) else {
-            return Err("node 1 does not run".to_owned());
+            return Err("node 1 is not running".to_owned());
         };
         let Some(running) = self.clients.nodes.running(1) else {
-            return Err("node 1 does not run".to_owned());
+            return Err("node 1 is not running".to_owned());
         };
         let upgraded = scope.enter(async move { running.upgrade_cluster().await });
-        let upgraded = upgraded.await.map_err(|_| "node 1 died by itself")?;
-        let upgraded = upgraded.map_err(|error| format!("no upgrade: {error}"));
+        let upgraded = upgraded.await.map_err(|_| "node 1 crashed unexpectedly")?;
+        let upgraded = upgraded.map_err(|error| format!("upgrade failed: {error}"));
         upgraded.map(drop)
     }
 
-    /// Works until `stop`.
+    /// Runs until `stop`.
     pub async fn client(self, mut rng: Rng, stop: Arc<AtomicBool>) {
         let mut known = None;
         while !stop.load(Ordering::Relaxed) {
@@ -175,7 +180,7 @@ impl Limits {
         }
     }
 
-    /// Makes a bucket with a limit.
+    /// Creates a bucket with a limit.
     async fn new_bucket(&self, node: u64, rng: &mut Rng) -> Option<Known> {
         let bucket = {
             let mut calls = self.calls.lock();
@@ -217,7 +222,7 @@ impl Limits {
         (told == Told::Done).then_some(known)
     }
 
-    /// Calls at the same time, through all nodes.
+    /// Sends concurrent calls through all nodes.
     async fn burst(&self, known: &mut Known, rng: &mut Rng) {
         let lines = if known.stored.is_empty() {
             vec![(0..FIRST_OBJECTS).map(|_| self.object(UNIT)).collect()]
@@ -246,7 +251,7 @@ impl Limits {
         for (asked, told) in join_all(lines).await.concat() {
             known.is_unsure |= told == Told::Nothing;
             match (asked, told) {
-                // Its stage may hold room for a while.
+                // Its stage may reserve quota for a while.
                 (Asked::Put(_, LARGE..), Told::NotDone) => known.is_unsure = true,
                 (Asked::Put(value, size), Told::Done | Told::Nothing) => {
                     known.stored.push((value, size));
@@ -259,8 +264,9 @@ impl Limits {
         }
     }
 
-    /// Objects move from one group to another, while writes wait for room in the first one. The limit is set so that all of them fit at
-    /// every moment, and not one more: whoever counts an object twice refuses a write.
+    /// Objects move from one group to another while writes wait for quota in the first. The limit
+    /// is set so that exactly these objects fit at all times, so counting an object twice causes a
+    /// write to be rejected.
     async fn moves(&self, known: &Known, rng: &mut Rng) -> Vec<Line> {
         let (more, from) = (1 + rng.below(2), rng.below(GROUPS));
         let node = 1 + rng.below(self.clients.nodes.count());
@@ -307,8 +313,9 @@ impl Limits {
         Asked::Put(self.clients.value(), size)
     }
 
-    /// So many units or objects more than are stored. Never the same limit twice: a change to what is there already would end no earlier
-    /// change that is under way.
+    /// A limit of `more` units or objects above the current usage. The same limit is never used
+    /// twice, because a no-op change would not supersede an earlier change that is still in
+    /// progress.
     fn new_limit(&self, known: &Known, whose: Whose, more: i64, rng: &mut Rng) -> Asked {
         let differs = self.calls.lock()[known.bucket].len() as u64 % UNIT;
         let units: u64 = known.stored.iter().map(|(_, size)| size / UNIT).sum();
@@ -362,7 +369,7 @@ impl Limits {
             // The gateway was paused for so long that the stage was abandoned.
             (Asked::Put(..), KvError::Refused(Refusal::StageGone)) => Told::NotDone,
             (_, KvError::Refused(why)) => {
-                let what = format!("limits: {asked:?} refused: {why}");
+                let what = format!("limits: {asked:?} rejected: {why}");
                 self.clients.wrong.lock().push(what);
                 Told::Nothing
             }
@@ -409,7 +416,7 @@ impl Limits {
         (0..self.calls.lock().len()).map(name_of)
     }
 
-    /// What broke a limit, or was refused although it had room.
+    /// Reports writes that exceeded a limit, or were rejected although they fit.
     pub fn broken(&self) -> Vec<String> {
         let calls = self.calls.lock();
         let broken = |(bucket, calls): (usize, &Vec<Call>)| {

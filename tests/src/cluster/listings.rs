@@ -1,8 +1,9 @@
 //! Clients that list a bucket, page by page.
 //!
-//! A page shows every key in its range as it was at some moment between the request and the answer. So each line, and each missing line,
-//! counts as a read of its key in that time. A common prefix says that one of its keys exists, not which one: it is not counted for any
-//! of them. If it is missing, none of its keys existed.
+//! A page shows every key in its range as it was at some moment between request and response. Each
+//! entry, and each missing entry, therefore counts as a read of its key in that interval. A common
+//! prefix shows that one of its keys exists but not which, so it counts as a read of none. A
+//! missing prefix means that none of its keys existed.
 
 use std::collections::BTreeSet;
 
@@ -99,7 +100,7 @@ impl Clients {
                         .iter()
                         .any(|of| version.key.starts_with(of.as_bytes()));
                     if !is_mine && !is_known {
-                        wrong(format!("has {:?}, which nobody wrote", version.key));
+                        wrong(format!("has {:?}, which was never written", version.key));
                     }
                     if is_mine && version.new.size != content(value).len() as u64 {
                         wrong(format!("says {} bytes of value {value}", version.new.size));
@@ -110,7 +111,7 @@ impl Clients {
             };
             if *name <= listing.last {
                 wrong(format!(
-                    "is not in order, or names something twice: {name:?}"
+                    "is unsorted or has a duplicate: {name:?}"
                 ));
             }
             if !name.starts_with(&listing.request.prefix) {

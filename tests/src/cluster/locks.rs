@@ -1,10 +1,10 @@
-//! Clients that hold locks: keys with a time to live, which they renew for as long as they need them.
+//! Clients that hold locks: keys with a TTL, which they renew for as long as they need them.
 //!
 //! Always true:
-//! * all locks have the same time to live, so a renewal that takes effect late never ends a later one early;
-//! * a client gives back only the lock that it took itself.
+//! * all locks have the same TTL, so a renewal that is applied late never shortens a later one;
+//! * a client releases only a lock that it acquired itself.
 //!
-//! Elsewhere: what must hold (`invariants::locks`).
+//! Elsewhere: the invariants (`invariants::locks`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +28,8 @@ pub const COUNT: u64 = 4;
 /// Fewer than clients, so that they wait for each other.
 const LOCKS: u64 = 3;
 pub const TTL: Duration = Duration::from_secs(4);
-/// For a lock that nobody renews, when all nodes serve again. A new leader gives it its whole time once more.
+/// Time for an unrenewed lock to expire once all nodes are serving again. A new leader restarts the
+/// full TTL.
 const GONE_WITHIN: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,15 +42,15 @@ pub enum Asked {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Told {
-    /// No answer, or one that leaves open what happened.
+    /// No response, or one that leaves the outcome unknown.
     Nothing,
-    /// This is there now.
+    /// The lock currently has this revision.
     There(Revision),
-    /// A look found nothing.
+    /// A read found no lock.
     Free,
-    /// Refused: nothing is there, or something else.
+    /// Rejected: the lock is absent, or is a different one.
     Lost,
-    /// The lock was given back.
+    /// The lock was released.
     GivenBack,
 }
 
@@ -96,20 +97,20 @@ impl Locks {
         }
     }
 
-    /// Times to live need the newest cluster version.
+    /// TTLs need the newest cluster version.
     pub async fn prepare(&self) -> Result<(), String> {
         let nodes = &self.clients.nodes;
         let Some(((_, scope), running)) = nodes.access(1).zip(nodes.running(1)) else {
-            return Err("node 1 does not run".to_owned());
+            return Err("node 1 is not running".to_owned());
         };
         let upgraded = scope.enter(async move { running.upgrade_cluster().await });
-        let upgraded = upgraded.await.map_err(|_| "node 1 died by itself")?;
+        let upgraded = upgraded.await.map_err(|_| "node 1 crashed unexpectedly")?;
         upgraded
             .map(drop)
-            .map_err(|error| format!("no upgrade: {error}"))
+            .map_err(|error| format!("upgrade failed: {error}"))
     }
 
-    /// Takes locks until `stop`, holds each for a while, and leaves some to their time.
+    /// Acquires locks until `stop`, holds each for a while, and lets some expire.
     pub async fn client(self, mut rng: Rng, stop: Arc<AtomicBool>) {
         while !stop.load(Ordering::Relaxed) {
             clock::sleep(Duration::from_millis(rng.below(500))).await;
@@ -152,7 +153,7 @@ impl Locks {
         1 + rng.below(self.clients.nodes.count())
     }
 
-    /// `owner`: names who takes or gives back the lock.
+    /// `owner` identifies the client that acquires or releases the lock.
     async fn call(&self, node: u64, lock: u64, asked: Asked, owner: &str) -> Told {
         let at = {
             let mut calls = self.calls.lock();
@@ -174,7 +175,7 @@ impl Locks {
                 Refusal::PreconditionFailed | Refusal::NoSuchKey,
             ))) => (Told::Lost, String::new()),
             Ended::Answered(Err(KvError::Refused(why))) => {
-                let what = format!("locks: {asked:?} refused: {why}");
+                let what = format!("locks: {asked:?} rejected: {why}");
                 self.clients.wrong.lock().push(what.clone());
                 (Told::Nothing, what)
             }
@@ -193,14 +194,14 @@ impl Locks {
         told
     }
 
-    /// Waits until every lock is gone that nobody renews any more.
+    /// Waits until every lock that is no longer renewed has expired.
     pub async fn all_end(&self) -> Result<(), String> {
         let deadline = now() + GONE_WITHIN.as_nanos() as u64;
         let node = self.clients.nodes.intact().first().copied().unwrap_or(1);
         for lock in 0..LOCKS {
             while self.call(node, lock, Asked::Look, "").await != Told::Free {
                 if now() > deadline {
-                    return Err(format!("lock {lock} stays although nobody renews it"));
+                    return Err(format!("lock {lock} did not expire although it is not renewed"));
                 }
                 clock::sleep(Duration::from_millis(100)).await;
             }

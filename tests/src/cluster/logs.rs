@@ -1,6 +1,7 @@
-//! Collects what simulated nodes log, with the simulated time and the node's name (`simulate --log`).
+//! Collects the logs of simulated nodes, with the simulated time and the node's name
+//! (`simulate --log`).
 //!
-//! Always true: logging changes nothing in a simulation.
+//! Always true: logging does not affect a simulation.
 
 use std::fmt;
 use std::sync::Arc;
@@ -55,10 +56,11 @@ impl std::io::Write for Logs {
 }
 
 impl Logs {
-    /// Collects from now on, in this process. `filter`: as in `RUST_LOG`, for example `minikv_core=debug`.
+    /// Starts collecting in this process. `filter` is as in `RUST_LOG`, for example
+    /// `minikv_core=debug`.
     ///
     /// # Errors
-    /// If the filter cannot be read, or logs are collected already.
+    /// If the filter is invalid, or logs are already being collected.
     pub fn collect(filter: &str) -> Result<Logs, String> {
         let filter = filter.parse::<EnvFilter>();
         let filter = filter.map_err(|error| error.to_string())?;
@@ -73,12 +75,12 @@ impl Logs {
         Ok(logs)
     }
 
-    /// The lines of a trace with the logged lines between them, by time.
+    /// Merges the trace and the log lines by time.
     pub fn merged(&self, trace: &[String]) -> Vec<String> {
         let written = String::from_utf8_lossy(&self.written.lock()).into_owned();
         let mut lines: Vec<String> = trace.to_vec();
         lines.extend(written.lines().map(str::to_owned));
-        // Every line begins with its time, in the same width.
+        // Every line begins with a fixed-width timestamp.
         let time = |line: &String| line.get(..13).unwrap_or_default().to_owned();
         lines.sort_by_key(time);
         lines

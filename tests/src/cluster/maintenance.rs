@@ -1,8 +1,9 @@
 //! Forces checkpoints and compactions at awkward moments: between two steps of a transaction or an upload, and right before a crash.
 //!
 //! Always true:
-//! * a node does only what its own limits could make it do at any time;
-//! * a node crashes only if the plan has kills or power cuts, and never while the storm needs quiet.
+//! * a node only does what its own limits could trigger at any time;
+//! * a node crashes only if the plan has kills or power cuts, and never during a quiet period of
+//!   the storm.
 
 use std::time::Duration;
 

@@ -4,11 +4,11 @@
 //!   nodes start, found ── clients work ─────────────────────── stop │ audit: every key, every replica, every count
 //!                         storm: faults ── faults end ── within 10 s every node serves
 //! ```
-//! Always true: the seed (with the plan) decides everything, so that
-//! `simulate --from SEED --seeds 1` repeats a failure.
+//! Always true: the seed and the plan determine everything, so `simulate --from SEED --seeds 1`
+//! reproduces a failure.
 //!
 //! ```text
-//!   nodes, operator, trace, logs                      the cluster, who changes its members, what happened
+//!   nodes, operator, trace, logs                      the cluster, its membership changes, the event trace
 //!   client_kinds, clients, objects, listings,         the clients
 //!     versions, buckets, limits, locks, abandoned_uploads, history
 //!   downloads                                         slow readers after the faults
@@ -18,7 +18,7 @@
 //!   swarm, maintenance, rare_states                   what each seed draws, forced checkpoints and compactions, what was reached
 //!   three_nodes                                       a small cluster for tests in which one thing happens
 //! ```
-//! Elsewhere: what must hold (`invariants`).
+//! Elsewhere: the invariants (`invariants`).
 
 pub mod abandoned_uploads;
 mod audit;
@@ -92,11 +92,11 @@ use crate::rng::Rng;
 
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// In odd seeds all nodes found the cluster, and vote in every group. In even seeds the first three found it and the others join:
-    /// then each group lies on three nodes.
+    /// With an odd seed, all nodes are founders and vote in every group. With an even seed, the
+    /// first three are founders and the others join, so each group is stored on three nodes.
     pub nodes: u64,
     pub faults: Faults,
-    /// How long faults come.
+    /// How long faults are injected.
     pub storm: Duration,
     pub clients: ClientKinds,
     pub limits: NodeLimits,
@@ -131,15 +131,15 @@ impl Default for Plan {
 
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// Broken promises; empty if all is well.
+    /// Violated guarantees. Empty on success.
     pub broken: Vec<String>,
     /// What happened, line by line.
     pub trace: Vec<String>,
-    /// Hash of every step of the scheduler, if the plan asked for it.
+    /// Hash of every scheduler step, if the plan requested it.
     pub steps: u64,
     /// Simulated time.
     pub simulated: Duration,
-    /// Calls of clients, and calls of unknown outcome.
+    /// The number of client calls, and of those with an unknown outcome.
     pub calls: (usize, usize),
     /// Keys for which the search for an order of calls gave up.
     pub undecided: usize,
@@ -147,11 +147,11 @@ pub struct Outcome {
     pub compared: usize,
     /// Messages between nodes.
     pub messages: u64,
-    /// Nodes that lost their disks and were refused.
+    /// Nodes that lost their disks and were rejected.
     pub refused: usize,
     /// Snapshots that members installed.
     pub installs: u64,
-    /// What scrubbers found damaged, and contents that were repaired, on nodes that run at the end.
+    /// Damaged items found by scrubbers, and repaired contents, on the nodes running at the end.
     pub scrubbed: (u64, u64),
     /// Nodes that were removed from the cluster.
     pub removed: usize,
@@ -162,13 +162,13 @@ pub struct Outcome {
 const CLIENTS_AND_KEYS: [(u64, u64); 3] = [(4, 8), (4, 8), (12, 4)];
 /// How often replicas are compared.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
-/// For founding the cluster, and for each state that the end of a simulation waits for.
+/// Timeout for founding the cluster, and for each state awaited at the end of a simulation.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Simulates one seed.
 pub fn simulate(seed: u64, plan: &Plan) -> Outcome {
     let mut sim = Sim::new(seed);
-    // In even seeds the scheduler takes runnable tasks in a random order.
+    // With an even seed, the scheduler picks runnable tasks in random order.
     if seed.is_multiple_of(2) {
         sim = sim.shuffled();
     }
@@ -268,7 +268,7 @@ async fn simulation(seed: u64, plan: Plan) -> Outcome {
             Found::NoOrder => {
                 let lines: Vec<String> = calls.iter().map(|call| format!("    {call}")).collect();
                 outcome.broken.push(format!(
-                    "key {key}: no order of its calls explains what was told\n{}",
+                    "key {key}: no order of its calls explains the responses\n{}",
                     lines.join("\n")
                 ));
             }
@@ -295,7 +295,7 @@ async fn simulation(seed: u64, plan: Plan) -> Outcome {
     ];
     if outcome.undecided > 0 {
         let what = format!(
-            "the order of calls was not found out of {} keys",
+            "the search for an order of calls gave up on {} keys",
             outcome.undecided
         );
         outcome.broken.push(what);
@@ -342,8 +342,8 @@ async fn compare_replicas(
     }
 }
 
-/// Ends nodes whose log has failed, as their processes would end. After the storm they start again at once: their disks failed during
-/// it.
+/// Stops nodes whose log has failed, as their processes would exit. After the storm they are
+/// restarted immediately, since their disks failed during it.
 async fn crash_failed_nodes(nodes: Nodes, faults_ended: Arc<AtomicBool>) {
     loop {
         clock::sleep(WATCH_INTERVAL / 2).await;
@@ -359,8 +359,9 @@ async fn crash_failed_nodes(nodes: Nodes, faults_ended: Arc<AtomicBool>) {
 async fn watch_missing_chunks(nodes: Nodes, gaps: Arc<Mutex<Vec<String>>>) {
     while gaps.lock().is_empty() {
         clock::sleep(WATCH_INTERVAL).await;
-        // Nodes that lost their disks are left out. So are damaged disks: if the header of a record is damaged before the table of places
-        // has it, its chunk is missing unnoticed until the node looks for everything that rows name. The audit checks that.
+        // Skip nodes that lost their disks, and damaged disks. If a record header is damaged before
+        // it reaches the location index, the missing chunk goes unnoticed until the node checks
+        // everything that its rows refer to. The audit covers that case.
         for node in nodes.intact() {
             if let Some(running) = nodes.running(node).filter(|_| !nodes.is_damaged(node)) {
                 gaps.lock().extend(chunks::unlisted(node, &running));
@@ -382,7 +383,7 @@ struct Simulation {
     limits: Limits,
     locks: Locks,
     watchers: Watchers,
-    /// Number of clients of objects.
+    /// The number of object clients.
     count: u64,
     raft_events: RaftEvents,
     request_steps: RequestSteps,
@@ -480,7 +481,7 @@ impl Simulation {
             self.until("every node has started", || self.all_running())
                 .await?;
         }
-        self.until("who lost its disk is refused", || {
+        self.until("nodes that lost their disks are rejected", || {
             let mut out = self.nodes.lost_disks().into_iter();
             out.all(|node| self.nodes.is_refused(node))
         })
@@ -578,7 +579,7 @@ impl Simulation {
 
     async fn make_bucket(&self, name: &'static str) -> Result<Bucket, String> {
         let Some((kv, scope)) = self.nodes.access(1) else {
-            return Err("node 1 does not run".to_owned());
+            return Err("node 1 is not running".to_owned());
         };
         let made = scope.enter(async move {
             let create = CreateBucket {
@@ -592,10 +593,10 @@ impl Simulation {
             match kv.create_bucket(create).await {
                 Ok(bucket) => Ok(bucket),
                 Err(CreateBucketError::Exists(bucket)) => Ok(*bucket),
-                Err(CreateBucketError::Kv(error)) => Err(format!("no bucket: {error}")),
+                Err(CreateBucketError::Kv(error)) => Err(format!("failed to create a bucket: {error}")),
             }
         });
-        made.await.map_err(|_| "node 1 died by itself".to_owned())?
+        made.await.map_err(|_| "node 1 crashed unexpectedly".to_owned())?
     }
 
     fn running(&self) -> Vec<Arc<Node>> {
@@ -626,7 +627,7 @@ impl Simulation {
                 return Err(why.clone());
             }
             if now() > deadline {
-                return Err(format!("by {} not yet: {what}", seconds(now())));
+                return Err(format!("timed out at {} waiting until: {what}", seconds(now())));
             }
             clock::sleep(Duration::from_millis(50)).await;
         }

@@ -1,6 +1,8 @@
-//! The nodes of a simulated cluster: start, crash and pause them, and make their disks and clocks fail.
+//! The nodes of a simulated cluster: starts, crashes and pauses them, and makes their disks and
+//! clocks fail.
 //!
-//! Always true: all tasks of one run of a node are in one scope, and end with it. The disk outlives them.
+//! Always true: all tasks of one run of a node are in one scope and end with it. The disk outlives
+//! them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,28 +26,28 @@ use crate::world::small_options;
 
 pub const CLUSTER: u128 = 0x6d69_6e69_6b76;
 const CAPACITY: u64 = 1 << 30;
-/// Data groups: enough that a listing and a bucket meet more than one.
+/// The number of data groups: enough for a listing and a bucket to span more than one.
 pub const DATA_GROUPS: u16 = 2;
 
 struct Member {
     disk: SimDisk,
     scope: Scope,
     node: Option<Arc<Node>>,
-    /// Counts the starts.
+    /// The number of starts.
     run: u64,
     alive: bool,
     drift: i32,
     /// The disk as it was before the last start.
     earlier: Option<SimDisk>,
-    /// The disk was restored from an old copy or emptied: the node must not take part any more.
+    /// The disk was restored from an old copy or wiped, so the node must no longer participate.
     disk_lost: bool,
-    /// The disk fails or is full: the node may end, or not start, and is started again.
+    /// The disk is failing or full, so the node may exit or fail to start. It is then restarted.
     disk_fails: bool,
     /// Bits were flipped on the disk.
     damaged: bool,
-    /// The node was removed from the cluster: it must not take part any more.
+    /// The node was removed from the cluster and must no longer participate.
     removed: bool,
-    /// The newest cluster version that its build reads.
+    /// The newest cluster version that its build supports.
     newest_version: ClusterVersion,
 }
 
@@ -57,7 +59,7 @@ struct Shared {
     members: Mutex<Vec<Member>>,
     net: SimNet,
     trace: Trace,
-    /// Nodes that did not start or ended, although nothing was wrong with their disks.
+    /// Nodes that exited or failed to start although their disks were healthy.
     failed: Mutex<Vec<String>>,
     /// Some disk failed or was damaged.
     any_disk_failed: AtomicBool,
@@ -70,7 +72,7 @@ pub struct Nodes {
     shared: Arc<Shared>,
 }
 
-/// The speed of an undisturbed disk.
+/// The latency of a healthy disk.
 pub fn usual_latency() -> Latency {
     Latency {
         write: (Duration::from_micros(20), Duration::from_micros(200)),
@@ -126,12 +128,12 @@ fn options(this: u64, founders: u64, limits: Limits) -> NodeOptions {
     }
 }
 
-/// The limits of the fixed mix, and of tests in which one thing happens.
+/// The limits for the fixed mix and for single-scenario tests.
 pub fn fixed_limits() -> Limits {
     Limits {
         // So that a node restarts from a checkpoint and the end of its log, not always from the whole log.
         checkpoint_entries: 12,
-        // So that a node that was away for a while needs a snapshot.
+        // So that a node that was offline for a while needs a snapshot.
         keep_log_bytes: 4 << 10,
         sweep_every: Duration::from_secs(5),
         // Objects of some hundred KiB have many chunks, and most are written in chunks.
@@ -227,7 +229,7 @@ impl Nodes {
         self.shared.members.lock().len() as u64
     }
 
-    /// Starts a node on its disk, if it does not run.
+    /// Starts a node on its disk, unless it is already running.
     pub fn start(&self, node: u64) {
         let founders = self.shared.founders;
         let begun = self.with(node, |member| {
@@ -265,7 +267,7 @@ impl Nodes {
                     }
                 }),
                 Err(error) => {
-                    let what = format!("node {node} does not start: {error}");
+                    let what = format!("node {node} failed to start: {error}");
                     if !nodes.with(node, |member| member.disk_fails) {
                         nodes.shared.failed.lock().push(what);
                         return;
@@ -280,12 +282,13 @@ impl Nodes {
         });
     }
 
-    /// From the next start on, the node runs a build that reads entries up to this version.
+    /// After its next start, the node runs a build that supports entries up to this version.
     pub fn set_newest_version(&self, node: u64, version: ClusterVersion) {
         self.with(node, |member| member.newest_version = version);
     }
 
-    /// Crashes a node. `keeps`: which unsynced writes its disk keeps after a power cut; `None`: a kill, which loses none.
+    /// Crashes a node. `keeps` selects the unsynced writes that survive a power cut. `None` is a
+    /// kill, which loses none.
     pub fn crash(&self, node: u64, keeps: Option<&Choice>) {
         let dead = self.with(node, |member| {
             member.alive = false;
@@ -304,7 +307,7 @@ impl Nodes {
         let how = match keeps {
             None => "is killed".to_owned(),
             Some(choice) => {
-                format!("loses power; of what was not synced its disk keeps {choice:?}")
+                format!("loses power; unsynced writes kept: {choice:?}")
             }
         };
         self.shared.trace.say(format!("node {node} {how}"));
@@ -322,7 +325,8 @@ impl Nodes {
         }
     }
 
-    /// Restores the disk of a crashed node to what it was before the last start. False: there was no earlier start.
+    /// Restores a crashed node's disk to its state before the last start. Returns false if there
+    /// was no earlier start.
     pub fn restore_disk(&self, node: u64) -> bool {
         let back = self.with(node, |member| {
             let earlier = member.earlier.take()?;
@@ -332,7 +336,7 @@ impl Nodes {
             Some(())
         });
         if back.is_some() {
-            let what = format!("node {node}'s disk is put back to before its last start");
+            let what = format!("node {node}'s disk is rolled back to before its last start");
             self.shared.trace.say(what);
         }
         back.is_some()
@@ -349,7 +353,7 @@ impl Nodes {
             .say(format!("node {node}'s disk is empty"));
     }
 
-    /// Whether the node knows that it must not take part.
+    /// Whether the node knows that it must not participate.
     pub fn is_refused(&self, node: u64) -> bool {
         let running = self.running(node);
         running.is_some_and(|node| node.refused().is_some())
@@ -363,7 +367,7 @@ impl Nodes {
         whole.map(|(node, _)| node).collect()
     }
 
-    /// The nodes that lost their disk. They must be refused.
+    /// The nodes that lost their disk. They must be rejected.
     pub fn lost_disks(&self) -> Vec<u64> {
         let members = self.shared.members.lock();
         let out = (1..)
@@ -386,7 +390,7 @@ impl Nodes {
         task::spawn(async move {
             clock::sleep(how_long).await;
             scope.resume();
-            trace.say(format!("node {node} goes on"));
+            trace.say(format!("node {node} resumes"));
         });
     }
 
@@ -397,7 +401,7 @@ impl Nodes {
         }
     }
 
-    /// Lets a node's disk fail for a while. A crash of the node ends that early.
+    /// Makes a node's disk fail for a while. A crash of the node ends the fault early.
     pub fn fail_disk(&self, node: u64, faults: &[(OpKind, u32, Fault)], how_long: Duration) {
         let disk = self.with(node, |member| {
             member.disk_fails = true;
@@ -433,12 +437,12 @@ impl Nodes {
         let nodes = self.clone();
         task::spawn(async move {
             clock::sleep(how_long).await;
-            // The member's current disk: a crash replaces it by a copy.
+            // Use the member's current disk, because a crash replaces it with a copy.
             nodes.with(node, |member| member.disk.set_capacity(CAPACITY));
             nodes
                 .shared
                 .trace
-                .say(format!("node {node}'s disk has room again"));
+                .say(format!("node {node}'s disk has free space again"));
         });
     }
 
@@ -457,12 +461,12 @@ impl Nodes {
         self.shared.any_disk_failed.load(Ordering::Relaxed)
     }
 
-    /// Whether a disk was full. Then freed bytes are released soon.
+    /// Whether any disk has been full, in which case freed data is released quickly.
     pub fn any_full(&self) -> bool {
         self.shared.any_full.load(Ordering::Relaxed)
     }
 
-    /// From now on all disks work and have room. Damaged bytes stay damaged.
+    /// Makes all disks work and restores their capacity. Damaged bytes stay damaged.
     pub fn end_disk_faults(&self) {
         for member in self.shared.members.lock().iter_mut() {
             member.disk.clear_faults();
@@ -472,7 +476,7 @@ impl Nodes {
         }
     }
 
-    /// Crashes the nodes whose log has failed, because their processes would end. Returns them.
+    /// Crashes and returns the nodes whose log has failed, because their processes would exit.
     pub fn crash_failed(&self) -> Vec<u64> {
         let mut ended = Vec::new();
         for node in 1..=self.count() {
@@ -504,12 +508,12 @@ impl Nodes {
         self.with(node, |member| member.scope.set_wall_offset_ms(offset));
     }
 
-    /// From the next start on, the node's clocks run too fast by so many millionths.
+    /// After its next start, the node's clocks run fast by this many parts per million.
     pub fn set_drift(&self, node: u64, millionths: i32) {
         self.with(node, |member| member.drift = millionths);
     }
 
-    /// What a client needs to call a node: its API, and the scope in which the call runs. `None`: the node does not run.
+    /// A node's API and the scope in which calls to it run. `None` if the node is not running.
     pub fn access(&self, node: u64) -> Option<(Kv, Scope)> {
         self.with(node, |member| {
             let running = member.node.as_ref().filter(|_| member.alive)?;
@@ -517,7 +521,7 @@ impl Nodes {
         })
     }
 
-    /// `None`: the node does not run.
+    /// `None` if the node is not running.
     pub fn running(&self, node: u64) -> Option<Arc<Node>> {
         self.with(node, |member| member.node.clone().filter(|_| member.alive))
     }
@@ -529,7 +533,7 @@ impl Nodes {
         running
             .filter_map(|(node, member)| {
                 let running = member.node.as_ref().filter(|_| member.alive)?;
-                // The replicas of a refused node do not count.
+                // The replicas of a rejected node do not count.
                 running
                     .refused()
                     .is_none()
@@ -550,7 +554,7 @@ impl Nodes {
         running.filter_map(count).collect()
     }
 
-    /// The leader of a group, as far as it knows.
+    /// The node that believes it leads a group.
     pub fn leader(&self, group: u16) -> Option<u64> {
         let copies = self.replicas();
         let led = copies.iter().filter_map(|(node, copies)| {
@@ -562,7 +566,7 @@ impl Nodes {
         led.max().map(|(_, node)| node)
     }
 
-    /// Nodes that failed without a reason.
+    /// Nodes that failed unexpectedly.
     pub fn failed(&self) -> Vec<String> {
         self.shared.failed.lock().clone()
     }

@@ -1,6 +1,7 @@
 //! Writes and reads the objects of a simulation: whole, in chunks, and as multipart uploads.
 //!
-//! Always true: an object consists of its value in digits, again and again, so its bytes say which value they belong to.
+//! Always true: an object consists of its value in digits, repeated, so its data identifies the
+//! value.
 
 use std::time::Duration;
 
@@ -62,7 +63,7 @@ pub(super) async fn put_if(
     kv.put(bucket, key, new, content, conditions).await
 }
 
-/// Sends the chunks of a large body. A small one goes along with the write.
+/// Sends the chunks of a large body. A small body is sent inline with the write.
 pub(super) async fn send(
     kv: &Kv,
     bucket: &Bucket,
@@ -81,7 +82,7 @@ pub(super) async fn send(
 
 /// Writes a body under a stage.
 pub(super) async fn fill(mut stage: StageWriter, mut bytes: Bytes) -> Result<NewContent, KvError> {
-    // In pieces as a socket would give them.
+    // Write in pieces, as they would arrive from a socket.
     while !bytes.is_empty() {
         stage.write(bytes.split_to(bytes.len().min(20_000))).await?;
     }
@@ -162,8 +163,8 @@ async fn put_part(
 
 pub(super) const CUT_OFF: &str = "cut off after ";
 
-/// The whole content of a version. `slowly`: with a pause after each piece. `None`: the version was overwritten since it was looked up,
-/// so its bytes may be gone.
+/// Reads the whole content of a version, pausing after each piece if `slowly`. Returns `None` if
+/// the version was overwritten after the lookup, so that its data may be gone.
 pub async fn read_all(kv: &Kv, version: &Version, slowly: bool) -> Result<Option<Bytes>, KvError> {
     match kv.inline_content(version).await {
         Err(KvError::Refused(Refusal::NoSuchVersion)) => return Ok(None),
@@ -220,7 +221,7 @@ pub async fn list(kv: &Kv, bucket: &Bucket) -> Result<Vec<(Bytes, String, u64)>,
     }
 }
 
-/// For errors before the request itself was sent: nothing was changed.
+/// Maps an error that occurred before the request was sent, when nothing can have changed.
 pub(super) fn not_started(error: KvError) -> KvError {
     match error {
         KvError::Unknown(why) | KvError::Damaged(why) => KvError::Unavailable(why),

@@ -1,10 +1,11 @@
-//! An operator who changes the cluster during the storm: nodes join, drain and are removed. A node that lost its disk is removed by force,
-//! and another one takes its place.
+//! An operator that changes the cluster during the storm: nodes join, drain and are removed. A node
+//! that lost its disk is force-removed and replaced.
 //!
 //! Always true:
-//! * the operator knows only what nodes answer;
-//! * a node is removed by force only if its disk is lost;
-//! * at the end the cluster has the planned number of nodes, and every group the planned number of members.
+//! * the operator knows only what the nodes report;
+//! * a node is force-removed only if its disk is lost;
+//! * at the end, the cluster has the planned number of nodes, and every group the planned number of
+//!   members.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,9 +18,9 @@ use super::trace::{Trace, now};
 use crate::rng::Rng;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Removed ones included.
+/// Includes removed nodes.
 const MAX_NODES: u64 = 12;
-/// For the last changes, without faults.
+/// Timeout for the final changes, which run without faults.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone)]
@@ -31,7 +32,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Makes one change after the other until dropped.
+    /// Makes changes in a loop until dropped.
     pub async fn work(self, mut rng: Rng) {
         loop {
             clock::sleep(Duration::from_millis(300 + rng.below(2_500))).await;
@@ -55,7 +56,7 @@ impl Operator {
                     .filter_map(|node| Some((node, self.nodes.running(node)?.members())))
                     .collect();
                 return Err(format!(
-                    "groups do not come to lie on {} nodes: {present:?}, {members:?}",
+                    "groups did not settle on {} nodes: {present:?}, {members:?}",
                     self.target
                 ));
             }
@@ -63,8 +64,8 @@ impl Operator {
         }
     }
 
-    /// Makes the next change, if there is one. Returns the nodes of the cluster, unless no node answers or one is about to join.
-    /// `further`: also changes that are not necessary.
+    /// Makes the next change, if any. Returns the nodes of the cluster, unless no node responds or
+    /// one is about to join. With `further`, also makes changes that are not necessary.
     async fn step(&self, rng: &mut Rng, further: bool) -> Option<BTreeSet<u64>> {
         let whole = self.nodes.intact();
         let through = whole[rng.below(whole.len() as u64) as usize];
@@ -72,7 +73,7 @@ impl Operator {
             .ask(through, |node| async move { node.cluster().await })
             .await?
             .ok()?;
-        // The answer to a removal may have been lost.
+        // The response to a removal may have been lost.
         for gone in all.iter().filter(|node| node.state == NodeState::Gone) {
             if !self.nodes.is_removed(gone.id) {
                 self.nodes.mark_removed(gone.id);
@@ -100,7 +101,7 @@ impl Operator {
                     });
                     let back = back.await;
                     self.trace
-                        .say(format!("node {node} is to stay: {}", said(&back)));
+                        .say(format!("undrain node {node}: {}", said(&back)));
                 }
                 None => _ = self.nodes.join(),
             }
@@ -114,7 +115,7 @@ impl Operator {
             );
             let drained = drained.await;
             self.trace
-                .say(format!("node {node} is to drain: {}", said(&drained)));
+                .say(format!("drain node {node}: {}", said(&drained)));
         } else if is_known && further && self.nodes.count() < MAX_NODES {
             self.nodes.join();
         }
@@ -131,13 +132,13 @@ impl Operator {
             return;
         }
         self.trace
-            .say(format!("node {node} is to be removed: {}", said(&removed)));
+            .say(format!("remove node {node}: {}", said(&removed)));
         if matches!(removed, Some(Ok(()))) {
             self.nodes.mark_removed(node);
         }
     }
 
-    /// `None`: the node crashed, or does not answer.
+    /// Returns `None` if the node crashed or does not respond.
     async fn ask<T, F>(
         &self,
         through: u64,
@@ -170,7 +171,7 @@ impl Operator {
 
 fn said(answer: &Option<Result<(), ClusterError>>) -> String {
     match answer {
-        None => "no answer".to_owned(),
+        None => "no response".to_owned(),
         Some(Ok(())) => "done".to_owned(),
         Some(Err(error)) => error.to_string(),
     }

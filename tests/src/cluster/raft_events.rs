@@ -1,7 +1,9 @@
-//! Waits for a Raft message on the wire, so that a node can crash right when it sends it: a vote, or an acknowledgement. If the node sent
-//! it before its fsync, the crash shows that. Crashes at random times hardly ever hit these moments.
+//! Waits for a Raft vote or acknowledgment on the wire, so that a node can be crashed just as it
+//! sends one. The crash exposes a node that sent the message before its fsync. Randomly timed
+//! crashes almost never hit these moments.
 //!
-//! Always true: messages are only watched. A waiting task is woken when the message is sent, before simulated time goes on.
+//! Always true: messages are only observed. A waiting task is woken when the message is sent,
+//! before simulated time advances.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +34,7 @@ pub struct Sent {
 
 struct Waiting {
     event: RaftEvent,
-    /// Nodes whose entries conflicted. Their next acknowledgement is a truncation.
+    /// Nodes whose entries conflicted. Their next acknowledgment implies a truncation.
     conflicted: Vec<u64>,
     sent: oneshot::Sender<Sent>,
 }
@@ -44,14 +46,14 @@ pub struct RaftEvents {
 }
 
 impl RaftEvents {
-    /// Looks at one message.
+    /// Inspects one message.
     pub fn watch(&self, flight: SentMessage<'_>) {
         let mut slot = self.waiting.lock();
         let Some(mut waiting) = slot.take() else {
             return;
         };
         match waiting.is_for(flight) {
-            // The wait may have timed out this moment.
+            // The wait may have just timed out.
             true => {
                 _ = waiting.sent.send(Sent {
                     from: flight.from,
@@ -62,7 +64,7 @@ impl RaftEvents {
         }
     }
 
-    /// The next message of this kind. `None`: there was none in time.
+    /// Waits for the next message of this kind. Returns `None` on timeout.
     pub async fn next(&self, event: RaftEvent, timeout: Duration) -> Option<Sent> {
         let (sender, sent) = oneshot::channel();
         *self.waiting.lock() = Some(Waiting {
@@ -86,7 +88,7 @@ impl Waiting {
         };
         match (self.event, what) {
             (RaftEvent::Vote, reply::What::Voted(voted)) => {
-                // The answer to a pre-vote names the vote that the node had before.
+                // The response to a pre-vote carries the node's previous vote.
                 voted.granted && voted.vote.is_some_and(|vote| vote.node == flight.to)
             }
             (RaftEvent::Append, reply::What::Appended(said)) => {

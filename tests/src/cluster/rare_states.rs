@@ -1,4 +1,5 @@
-//! Named states that simulations should reach now and then. A long run that never reaches one has stopped testing it, and fails.
+//! Named states that simulations should reach occasionally. A long run that never reaches one has
+//! stopped testing it, and fails.
 //!
 //! Always true: counting a state only observes. It does not change what a seed does.
 
@@ -71,7 +72,7 @@ impl Coverage {
         }
     }
 
-    /// The states that a run of so many seeds should have reached, and did not.
+    /// The states that a run of this many seeds should have reached but did not.
     pub fn missed(&self, seeds: u64) -> Vec<&'static str> {
         let all = RareState::ALL.iter();
         all.filter(|state| seeds >= LONG_RUN && !self.0.contains_key(state))

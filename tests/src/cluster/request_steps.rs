@@ -1,14 +1,16 @@
-//! Watches transactions and uploads on the wire, step by step, so that a fault can come between two steps. Can also hold messages of a
-//! step back.
+//! Observes transactions and uploads on the wire, so that a fault can be injected between two
+//! steps. Can also hold back the messages of a step.
 //!
 //! ```text
-//!   gateway ── propose ──> leader ── append ──> member ── stored ──> leader ── answer ──> gateway
+//!   gateway ── propose ──> leader ── append ──> member ── stored ──> leader ── reply ───> gateway
 //!               Sent                  Sent                Stored                Answered
 //! ```
 //! Always true:
-//! * nodes are not asked anything: the entry that opened a session names the node that drives its transactions and uploads;
-//! * a waiting task is woken when the message is sent, before simulated time goes on;
-//! * a message is held back with all its repeats. Whoever holds it decides whether it is delivered later or lost.
+//! * nodes are never queried: the entry that opened a session names the node that drives its
+//!   transactions and uploads;
+//! * a waiting task is woken when the message is sent, before simulated time advances;
+//! * a message is held back together with all its retries. The holder decides whether it is
+//!   delivered later or lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +40,7 @@ pub enum Step {
     Abandon,
     /// A change of a bucket, on its way to a group.
     Facts,
-    /// A group is to take nothing more under a quota until it gets its share.
+    /// Stops a group from charging a quota until it gets its share.
     CloseQuota,
 }
 
@@ -48,13 +50,13 @@ pub enum Progress {
     Sent,
     /// A member has stored it.
     Stored,
-    /// The answer is on its way to another node.
+    /// The response is on its way to another node.
     Answered,
 }
 
 pub type StepEvent = (Step, Progress);
 
-/// The message with which a step got so far.
+/// The message with which a step reached this point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reached {
     /// The node that drives the transaction or the upload, if that is known.
@@ -69,11 +71,11 @@ pub struct Reached {
 pub enum Hold {
     /// The next proposal of this step to a leader on another node.
     Next(Step),
-    /// The answers to the next proposal of this step to a leader on another node.
+    /// The responses to the next proposal of this step to a leader on another node.
     AnswersToNext(Step),
-    /// All answers to this node.
+    /// All responses to this node.
     Replies(u64),
-    /// Frames for this node, and its own questions for frames.
+    /// Frames sent to this node, and its own requests for frames.
     Frames(u64),
 }
 
@@ -85,9 +87,9 @@ pub type HeldMessage = (u64, u64, Bytes);
 
 struct Held {
     hold: Hold,
-    /// The command that `Next` and `AnswersToNext` have met: group, session, sequence.
+    /// The command that `Next` or `AnswersToNext` matched: group, session, sequence.
     command: Option<(u32, u64, u64)>,
-    /// The questions whose answers are held: asker, its run, number.
+    /// The requests whose responses are held: requester, its run, number.
     asks: BTreeSet<(u64, u64, u64)>,
     kept: Vec<HeldMessage>,
 }
@@ -97,7 +99,7 @@ struct Waiting {
     seen: oneshot::Sender<Reached>,
 }
 
-/// A question whose answer is progress of a step.
+/// A request whose response advances a step.
 enum Asked {
     Steps(u32, Vec<(Step, Option<u64>)>),
     Proposed(u32, Step, Option<u64>),
@@ -108,14 +110,14 @@ enum Asked {
 struct Seen {
     /// The node of a session, by group and index of the entry that opened it.
     sessions: BTreeMap<(u32, u64), u64>,
-    /// By asker, its run, and number.
+    /// Keyed by requester, its run, and number.
     asked: BTreeMap<(u64, u64, u64), Asked>,
     waiting: Vec<Waiting>,
     held: BTreeMap<u64, Held>,
     holds: u64,
 }
 
-/// Unanswered questions are forgotten when there are more.
+/// Pending requests are forgotten once there are more than this.
 const MAX_QUESTIONS: usize = 20_000;
 
 #[derive(Clone, Default)]
@@ -131,7 +133,7 @@ struct Known {
 }
 
 impl RequestSteps {
-    /// Looks at one message.
+    /// Inspects one message.
     pub fn watch(&self, flight: SentMessage<'_>) -> Delivery {
         // `agreement` reports messages that cannot be read.
         let Ok(message) = peer::Message::decode(flight.message.clone()) else {
@@ -157,7 +159,7 @@ impl RequestSteps {
         }
     }
 
-    /// Waits for this event. `None`: it did not happen in time.
+    /// Waits for this event. Returns `None` on timeout.
     pub async fn next(&self, event: StepEvent, timeout: Duration) -> Option<Reached> {
         let (seen, happens) = oneshot::channel();
         self.seen.lock().waiting.push(Waiting { event, seen });
@@ -198,7 +200,7 @@ impl RequestSteps {
 }
 
 impl Seen {
-    /// The hold that keeps this question.
+    /// Returns the hold that captures this request, if any.
     fn ask(
         &mut self,
         flight: SentMessage<'_>,
@@ -251,7 +253,7 @@ impl Seen {
         }
     }
 
-    /// The hold that keeps this reply.
+    /// Returns the hold that captures this reply, if any.
     fn reply(
         &mut self,
         flight: SentMessage<'_>,
@@ -325,7 +327,7 @@ impl Seen {
             .partition::<Vec<Waiting>, _>(|waiting| waiting.event == event);
         self.waiting = others;
         for waiting in met {
-            // The wait may have timed out this moment.
+            // The wait may have just timed out.
             let _ = waiting.seen.send(Reached {
                 driver,
                 group,
@@ -336,7 +338,7 @@ impl Seen {
         self.waiting.retain(|waiting| !waiting.seen.is_closed());
     }
 
-    /// What an entry does. `index`: 0 if it is not in the log yet.
+    /// Classifies an entry. `index` is 0 if it is not in the log yet.
     fn entry(&mut self, group: u32, index: u64, data: &Bytes) -> Option<Known> {
         let entry = entry::Entry::decode_length_delimited(data.clone()).ok()?;
         let mut command = entry.command.map(|of| (of.session, of.sequence));
@@ -371,7 +373,7 @@ impl Seen {
             Body::ClaimPart(part) if staged(&part.content) => (Step::Claim, gateway(self)),
             Body::Abandon(_) => (Step::Abandon, gateway(self)),
             Body::SetFacts(set) => {
-                // Every node that sends this change sends the same.
+                // Every node that sends this change sends the same values.
                 command = set.facts.map(|facts| (facts.bucket, facts.epoch));
                 (Step::Facts, None)
             }

@@ -1,6 +1,8 @@
-//! The storm: the part of a simulation in which faults happen, one after the other and some at the same time.
+//! The storm: the phase of a simulation in which faults are injected, in sequence and sometimes
+//! concurrently.
 //!
-//! Always true: the seed decides every fault. The strings that `Rng::named` gets are part of what a seed means.
+//! Always true: the seed determines every fault. The strings passed to `Rng::named` are part of a
+//! seed's meaning.
 
 use std::time::Duration;
 
@@ -20,9 +22,10 @@ use super::triggered_faults::{Quiet, TriggeredFault};
 use crate::lost_files::lose;
 use crate::rng::Rng;
 
-/// In millionths.
+/// In parts per million.
 const MAX_DRIFT: u32 = 100_000;
-/// In this time every node has asked all others to confirm its boot, and an old copy of a disk has been refused.
+/// Enough time for every node to request boot confirmation from all others, and for an old copy of
+/// a disk to be rejected.
 const EXCHANGE_TIME: Duration = Duration::from_millis(2_500);
 
 pub struct Storm {
@@ -42,9 +45,9 @@ pub struct Storm {
 }
 
 impl Storm {
-    /// Brings faults for this long. Some of them last beyond it: see `end`.
+    /// Injects faults for this long. Some outlast the call; see `end`.
     pub async fn run(&mut self, how_long: Duration) {
-        // Membership changes are the operator's.
+        // Membership changes are made by the operator.
         let all = self.faults.0.keys();
         if all.filter(|kind| **kind != Fault::Membership).count() == 0 {
             clock::sleep(how_long).await;
@@ -61,7 +64,7 @@ impl Storm {
                 false => 200 + rng.below(2_500),
             };
             clock::sleep(Duration::from_millis(pause)).await;
-            // A triggered fault waits in the background, beside the other one.
+            // A triggered fault waits in the background, alongside the other fault.
             if rng.percent(50) {
                 self.next_fault(turn, true).await;
             }
@@ -78,8 +81,9 @@ impl Storm {
         }
     }
 
-    /// Brings the fault whose turn it is. Each fault draws as many numbers as its weight, and the highest one wins: so a new fault
-    /// takes some turns from others and changes nothing else in a seed.
+    /// Injects the fault for this turn. Each fault draws as many numbers as its weight, and the
+    /// highest wins. A new fault therefore takes some turns from the others and changes nothing
+    /// else in a seed.
     async fn next_fault(&mut self, turn: u32, triggered: bool) {
         let takes_part = ALL.iter().filter(|(_, fault)| {
             let is_mine = *fault != Fault::Membership && self.faults.has(*fault);
@@ -114,7 +118,7 @@ impl Storm {
         self.trace.say("the faults have ended");
     }
 
-    /// From now on no triggered fault happens, and no message is held back.
+    /// Stops triggered faults and ends all message holds.
     fn silence_triggered_faults(&self) {
         self.quiet.set(true);
         self.request_steps.release_all();
@@ -124,7 +128,7 @@ impl Storm {
         1 + self.rng.below(self.nodes.count())
     }
 
-    /// Half of the time a leader, where most can go wrong.
+    /// Picks a leader half of the time, since that is where most can go wrong.
     fn victim(&mut self) -> u64 {
         let any = self.any_node();
         match self.rng.percent(50) {
@@ -167,7 +171,7 @@ impl Storm {
                 let bridge = self.any_node();
                 let bridge = Some(bridge).filter(|_| self.rng.percent(35));
                 self.trace.say(format!(
-                    "the network is cut around {side:?}, but for {bridge:?}"
+                    "the network is partitioned around {side:?}, except for {bridge:?}"
                 ));
                 for one in 1..=self.nodes.count() {
                     for other in 1..=self.nodes.count() {
@@ -317,7 +321,7 @@ impl Storm {
         }
     }
 
-    /// Mostly less than 6, up to 30.
+    /// Usually under 6 seconds, at most 30.
     fn some_seconds(&mut self) -> Duration {
         Duration::from_millis(match self.rng.percent(75) {
             true => 500 + self.rng.below(5_000),
@@ -326,7 +330,7 @@ impl Storm {
     }
 
     fn fail_disk(&mut self, node: u64, faults: &[(OpKind, u32, DiskFault)], what: &str) {
-        // A start believes one read of the end of its log: a misread there would lose entries.
+        // Startup trusts a single read of the log tail, so a misread there would lose entries.
         if self.nodes.running(node).is_none() {
             return;
         }
@@ -439,7 +443,8 @@ impl Storm {
             RaftEvent::Truncation => self.trace.reach(RareState::CrashAfterTruncation),
             RaftEvent::Append => {}
         }
-        // The node that got the answer counts on it. It is cut off until the others have gone on without it.
+        // The node that got the response relies on it. Isolate it until the others have continued
+        // without it.
         if self.rng.percent(50) {
             for other in 1..=self.nodes.count() {
                 self.net.cut(sent.to, other);
@@ -451,8 +456,9 @@ impl Storm {
         }
     }
 
-    /// A node loses its disk. A group of three survives that only without other faults: another running node must have what this one
-    /// acknowledged, and the running nodes must know its last boot.
+    /// Makes a node lose its disk. A group of three survives that only without other faults:
+    /// another running node must have what this one acknowledged, and the running nodes must know
+    /// its last boot.
     async fn lose_a_disk(&mut self, fault: Fault) {
         let present = |node: &u64| !self.nodes.is_removed(*node);
         let whole = self.nodes.intact();
@@ -466,7 +472,7 @@ impl Storm {
         self.restore_network();
         self.nodes.resume_all();
         clock::sleep(EXCHANGE_TIME).await;
-        // During membership changes fewer copies are certain.
+        // Fewer copies are guaranteed during membership changes.
         if !self.nodes.is_settled() {
             return;
         }
@@ -485,7 +491,7 @@ impl Storm {
             _ => self.nodes.wipe(node),
         }
         self.nodes.start(node);
-        // The others must run to refuse it.
+        // The others must be running to reject it.
         let until = now() + EXCHANGE_TIME.as_nanos() as u64;
         while now() < until && !self.nodes.is_refused(node) {
             clock::sleep(Duration::from_millis(10)).await;
@@ -493,8 +499,9 @@ impl Storm {
         self.quiet.set(false);
     }
 
-    /// Waits until an object was uploaded through this node. Frames for the others are held back as long as that is possible: the upload
-    /// is acknowledged only once a majority has them.
+    /// Waits until an object has been uploaded through this node. Frames for the others are held
+    /// back for as long as possible, since the upload is acknowledged only once a majority has
+    /// them.
     async fn until_an_upload_through(&mut self, node: u64) {
         let others = (1..=self.nodes.count()).filter(|other| *other != node);
         let holds: Vec<_> = others

@@ -1,7 +1,7 @@
 //! Swarm testing: each seed draws its own faults, their weights, its clients, its number of nodes and its internal limits.
 //!
-//! With every fault in every seed, each one is rare and faults hide each other: a node that crashes all the time never gets to a long
-//! log or a slow repair.
+//! If every seed has every fault, each fault is rare and they mask each other: a node that crashes
+//! constantly never reaches a long log or a slow repair.
 //!
 //! Always true:
 //! * a seed draws only from the faults and clients of the plan that it was given;
@@ -50,7 +50,7 @@ fn draw_faults(seed: u64, allowed: &Faults) -> Faults {
     let percent = pick(seed, "share of faults", &[10, 25, 50, 75]);
     let roll = |name: &str| Rng::named(seed, &format!("swarm: has {name}")).below(100);
     let candidates = || faults::ALL.iter().filter(|(_, fault)| allowed.has(*fault));
-    // The operator decides by itself whether it works in a seed.
+    // The operator decides on its own whether it is active in a seed.
     let of_storm = candidates().filter(|(_, fault)| *fault != Fault::Membership);
     // So that no seed is left without a fault.
     let lowest = of_storm.map(|(name, _)| roll(name)).min();
@@ -62,7 +62,8 @@ fn draw_faults(seed: u64, allowed: &Faults) -> Faults {
 }
 
 fn draw_clients(seed: u64, allowed: &ClientKinds) -> ClientKinds {
-    // Triggered faults and watchers depend on the clients of objects. A plan without them was chosen for its other clients.
+    // Triggered faults and watchers depend on the object clients. A plan without them was chosen
+    // for its other clients.
     if !allowed.has(ClientKind::Objects) {
         return allowed.clone();
     }
@@ -92,7 +93,7 @@ fn draw_limits(seed: u64, fixed: &Limits) -> Limits {
     }
 }
 
-/// What a seed drew, for its trace.
+/// Describes a seed's plan for its trace.
 pub fn describe(plan: &Plan) -> String {
     format!(
         "{} nodes; faults {}; {:?}; forced maintenance every {:?}; {:?}",

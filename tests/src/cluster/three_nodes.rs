@@ -1,4 +1,4 @@
-//! A cluster of three nodes with one bucket, for tests in which one thing happens.
+//! A cluster of three nodes with one bucket, for single-scenario tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +16,9 @@ use crate::cluster::nodes::{DATA_GROUPS, Nodes, usual_latency};
 use crate::cluster::objects::{content, put_bytes};
 use crate::cluster::trace::Trace;
 
-/// Its object is written in chunks.
+/// A value whose object is written in chunks.
 pub const LARGE: u64 = 4_005;
-/// Its object travels inline.
+/// A value whose object is stored inline.
 pub const SMALL: u64 = 4_001;
 
 pub struct ThreeNodes {
@@ -50,12 +50,12 @@ impl ThreeNodes {
         };
         let (kv, scope) = match nodes.access(1) {
             Some(access) => access,
-            None => panic!("node 1 does not run"),
+            None => panic!("node 1 is not running"),
         };
         let made = scope.enter(async move { kv.create_bucket(create).await });
         let bucket = match made.await {
             Ok(Ok(bucket)) => bucket,
-            other => panic!("no bucket: {other:?}"),
+            other => panic!("failed to create the bucket: {other:?}"),
         };
         ThreeNodes { nodes, net, bucket }
     }
@@ -63,7 +63,7 @@ impl ThreeNodes {
     pub fn node(&self, node: u64) -> Arc<Node> {
         match self.nodes.running(node) {
             Some(running) => running,
-            None => panic!("node {node} does not run"),
+            None => panic!("node {node} is not running"),
         }
     }
 
@@ -108,7 +108,7 @@ impl ThreeNodes {
     /// Writes the object of a value through a node.
     pub async fn try_put(&self, node: u64, key: &str, value: u64) -> Result<(), KvError> {
         let Some((kv, scope)) = self.nodes.access(node) else {
-            return Err(KvError::Unavailable(format!("node {node} does not run")));
+            return Err(KvError::Unavailable(format!("node {node} is not running")));
         };
         let (bucket, key) = (self.bucket.clone(), Bytes::from(key.to_owned()));
         let put = scope.enter(async move {
@@ -118,17 +118,17 @@ impl ThreeNodes {
         put.unwrap_or_else(|_| Err(KvError::Unknown(format!("node {node} died"))))
     }
 
-    /// As `try_put`; it must succeed.
+    /// Like `try_put`, but panics on failure.
     pub async fn put(&self, node: u64, key: &str, value: u64) {
         if let Err(error) = self.try_put(node, key, value).await {
-            panic!("{key} is not written through node {node}: {error}");
+            panic!("failed to write {key} through node {node}: {error}");
         }
     }
 
     /// Reads through a node.
     pub async fn try_get(&self, node: u64, key: &str) -> Result<Bytes, KvError> {
         let Some((kv, scope)) = self.nodes.access(node) else {
-            return Err(KvError::Unavailable(format!("node {node} does not run")));
+            return Err(KvError::Unavailable(format!("node {node} is not running")));
         };
         let (bucket, key) = (self.bucket.clone(), key.to_owned());
         let got = scope.enter(async move {
@@ -143,23 +143,23 @@ impl ThreeNodes {
         got.unwrap_or_else(|_| Err(KvError::Unknown(format!("node {node} died"))))
     }
 
-    /// As `try_get`; it must succeed.
+    /// Like `try_get`, but panics on failure.
     pub async fn get(&self, node: u64, key: &str) -> Bytes {
         match self.try_get(node, key).await {
             Ok(bytes) => bytes,
-            Err(error) => panic!("{key} is not read through node {node}: {error}"),
+            Err(error) => panic!("failed to read {key} through node {node}: {error}"),
         }
     }
 
     pub async fn until(&self, what: &str, within: Duration, is_so: impl Fn() -> bool) {
         let deadline = clock::now() + within;
         while !is_so() {
-            assert!(clock::now() < deadline, "after {within:?} not: {what}");
+            assert!(clock::now() < deadline, "timed out after {within:?} waiting until: {what}");
             clock::sleep(Duration::from_millis(100)).await;
         }
     }
 
-    /// Waits until every disk holds exactly the bytes that rows name.
+    /// Waits until every disk holds exactly the data that rows refer to.
     pub async fn settle(&self, within: Duration) {
         let mut left = within.as_secs();
         loop {
@@ -177,7 +177,7 @@ impl ThreeNodes {
         }
     }
 
-    /// Contents that do not verify on a node's disk.
+    /// Contents that fail verification on a node's disk.
     pub async fn damaged(&self, node: u64) -> Vec<String> {
         match self.node(node).damaged_contents().await {
             Ok(bad) => bad,
@@ -185,7 +185,8 @@ impl ThreeNodes {
         }
     }
 
-    /// Flips bits of this value's object wherever a node's disk has them. Returns the number of places.
+    /// Flips bits in this value's object wherever it appears on a node's disk. Returns the number
+    /// of flips.
     pub fn damage(&self, node: u64, value: u64) -> usize {
         let disk = self.nodes.disk(node);
         let pattern = Bytes::from(format!("{value}.").repeat(20));
@@ -200,7 +201,7 @@ impl ThreeNodes {
                 if disk.flip_bit(&path, (at + found) as u64, 3).is_ok() {
                     rotten += 1;
                 }
-                // One place in every page is enough.
+                // One flip per page is enough.
                 at = (at + found + 4096).min(bytes.len());
             }
         }

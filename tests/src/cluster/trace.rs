@@ -29,7 +29,7 @@ pub fn seconds(nanos: u64) -> String {
 }
 
 impl Trace {
-    /// Adds a line. Not to be called in the scope of a node, whose clock may drift.
+    /// Adds a line. Do not call it in the scope of a node, whose clock may drift.
     pub fn say(&self, what: impl AsRef<str>) {
         let line = format!("[{:>11}] {}", seconds(now()), what.as_ref());
         self.lines.lock().push(line);

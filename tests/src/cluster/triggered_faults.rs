@@ -1,10 +1,11 @@
-//! Faults that wait for a step of a transaction or an upload, while other faults go on: its driver crashes between two steps, a message
-//! arrives when nobody waits for it any more.
+//! Faults that wait for a step of a transaction or an upload while other faults continue. For
+//! example, the driver crashes between two steps, or a message arrives after its receiver has
+//! stopped waiting.
 //!
 //! Always true:
-//! * a triggered fault does what could also happen at any other time. Only its moment is chosen, by what passes on the wire
-//!   (`request_steps`);
-//! * it does nothing while the storm needs quiet, and nothing after the faults have ended.
+//! * a triggered fault only does what could happen at any other time. Only its timing is chosen,
+//!   based on wire traffic (`request_steps`);
+//! * it does nothing during a quiet period of the storm, or after the faults have ended.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +22,7 @@ use super::trace::Trace;
 use crate::rng::Rng;
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
-/// So many deals are disturbed one after the other: each takes a moment only.
+/// The number of consecutive quota allocations to disturb, since each is brief.
 const DEALS: usize = 4;
 
 pub(super) const TRANSACTION_STEPS: [StepEvent; 11] = [
@@ -72,7 +73,7 @@ pub struct TriggeredFault {
 }
 
 impl TriggeredFault {
-    /// Waits for its step, and brings the fault once.
+    /// Waits for its step and injects the fault once.
     pub async fn run(mut self, fault: Fault) {
         match fault {
             Fault::DriverDeath => {
@@ -111,7 +112,7 @@ impl TriggeredFault {
         Duration::from_millis(from + self.rng.below(to - from))
     }
 
-    /// Lets a node crash, unless it must not or does not run. Returns whether it did.
+    /// Crashes a node, unless that is not allowed or it is not running. Returns whether it crashed.
     fn crash(&mut self, node: u64, keeps: Option<&Choice>) -> bool {
         let crashes = !self.quiet.is_set() && self.nodes.is_alive(node);
         if crashes {
@@ -126,7 +127,7 @@ impl TriggeredFault {
         }
     }
 
-    /// The driver crashes at this step, or the leader of the group, or whoever the message was for.
+    /// At this step, crashes the driver, the group's leader, or the recipient of the message.
     async fn crash_at_step(&mut self, events: &[StepEvent], state: RareState) {
         let event = self.any(events);
         let Some(reached) = self.request_steps.next(event, STEP_TIMEOUT).await else {
@@ -155,7 +156,8 @@ impl TriggeredFault {
         }
     }
 
-    /// The driver of a transaction pauses for longer than others wait for it, or its messages are late, or the answers get lost.
+    /// The driver of a transaction pauses for longer than others wait for it, its messages are
+    /// delayed, or the responses are lost.
     async fn driver_delay(&mut self) {
         match self.rng.below(5) {
             0 => {
@@ -210,7 +212,7 @@ impl TriggeredFault {
         self.nodes.pause(driver, how_long);
     }
 
-    /// The next proposal of this step, with its repeats, is late by so much.
+    /// Delays the next proposal of this step, and its retries, by `how_long`.
     async fn delay_step(&mut self, step: Step, how_long: Duration) {
         let Some(hold) = self.hold(Hold::Next(step)).await else {
             return;
@@ -229,19 +231,19 @@ impl TriggeredFault {
         }
     }
 
-    /// The answers to the next proposal of this step get lost, for as long as its sender repeats it.
+    /// Drops the responses to the next proposal of this step for as long as its sender retries.
     async fn lose_answers(&mut self, step: Step) {
         let Some(hold) = self.hold(Hold::AnswersToNext(step)).await else {
             return;
         };
         self.trace
-            .say(format!("the answers to a {step:?} get lost"));
+            .say(format!("the responses to a {step:?} are lost"));
         let how_long = self.millis(5_500, 8_500);
         clock::sleep(how_long).await;
         self.request_steps.release(hold);
     }
 
-    /// Begins a hold, and waits until it has met a message.
+    /// Starts a hold and waits until it has captured a message.
     async fn hold(&mut self, what: Hold) -> Option<HoldId> {
         let hold = self.request_steps.hold(what);
         for _ in 0..STEP_TIMEOUT.as_millis() / 10 {
@@ -254,7 +256,7 @@ impl TriggeredFault {
         None
     }
 
-    /// In the middle of a transaction or an upload, the group that the step is for gets another leader.
+    /// Changes the leader of the step's group in the middle of a transaction or an upload.
     async fn leader_moves(&mut self) {
         let event = match self.rng.percent(60) {
             true => self.any(&TRANSACTION_STEPS),
@@ -277,8 +279,8 @@ impl TriggeredFault {
         self.nodes.pause(leader, how_long);
     }
 
-    /// A member is killed with entries in its disk's cache, starts again, acknowledges them, and loses power. The leader that counted on
-    /// them is cut off, and no other member has them.
+    /// A member is killed with entries in its disk cache, restarts, acknowledges them, and loses
+    /// power. The leader that relied on them is cut off, and no other member has them.
     async fn kill_then_power(&mut self) {
         let steps = [Step::Commit, Step::Prepare, Step::Finish, Step::OpenStage];
         let event = (self.any(&steps), Progress::Sent);
@@ -334,7 +336,7 @@ impl TriggeredFault {
         }
     }
 
-    /// Frames do not reach a node, and its own questions for frames get lost.
+    /// Drops the frames sent to a node, and its own requests for frames.
     async fn frames_lost(&mut self) {
         let node = 1 + self.rng.below(self.nodes.count());
         if self.quiet.is_set() {
@@ -348,7 +350,8 @@ impl TriggeredFault {
         self.request_steps.release(hold);
     }
 
-    /// The answers to one run of a node reach its next run, before any answer to that one.
+    /// Delivers responses meant for one run of a node to its next run, ahead of that run's own
+    /// responses.
     async fn late_replies(&mut self) {
         let node = 1 + self.rng.below(self.nodes.count());
         if !self.crash(node, None) {
@@ -365,7 +368,7 @@ impl TriggeredFault {
             return;
         }
         self.trace.say(format!(
-            "{} answers to its last life reach node {node} in its next one",
+            "{} responses to its previous run reach node {node} in its next run",
             kept.len()
         ));
         let later = self.request_steps.hold(Hold::Replies(node));

@@ -1,12 +1,14 @@
-//! Clients of a bucket whose versioning is enabled and suspended while they write. They make versions and delete markers, read and delete
-//! them by id, copy and list them.
+//! Clients of a bucket whose versioning is enabled and suspended while they write. They create
+//! versions and delete markers, read and delete them by ID, and copy and list them.
 //!
 //! Always true:
-//! * every version has a mark of its own. An object's bytes say it; a delete marker is known by its id;
-//! * the settings of the bucket hold the mark of their last change, so a client knows which settings its call was planned with;
+//! * every version has a unique mark. An object's data contains it, and a delete marker is
+//!   identified by its ID;
+//! * the bucket's settings hold the mark of their last change, so a client knows which settings its
+//!   call was planned with;
 //! * a call is recorded before it is sent.
 //!
-//! Elsewhere: what must hold (`invariants::versioned`).
+//! Elsewhere: the invariants (`invariants::versioned`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,13 +35,13 @@ pub const BUCKET: &str = "versions";
 const KEYS: u64 = 3;
 /// The number of clients.
 pub const COUNT: u64 = 2;
-/// Versions of a key that clients ask for by id.
+/// The number of versions per key that clients request by ID.
 const KNOWN_VERSIONS: usize = 8;
 
-/// Names what a call wrote.
+/// Identifies the value that a call wrote.
 pub type Mark = Value;
 
-/// A call, as one key sees it.
+/// A request, from the viewpoint of one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Asked {
     Put {
@@ -54,13 +56,13 @@ pub enum Asked {
     Look,
     /// HEAD of this version.
     LookAt(Mark),
-    /// The key's lines in a listing of versions.
+    /// The key's entries in a listing of versions.
     List,
     /// The bucket's versioning changes, for every key.
     Switch(Versioning),
 }
 
-/// A version in an answer.
+/// A version in a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Line {
     pub shown: Shown,
@@ -74,17 +76,17 @@ pub enum Shown {
     Marker(VersionId),
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Told {
-    /// No answer, or "outcome unknown".
+    /// No response, or "outcome unknown".
     Nothing,
     Put {
         /// The new version is the null version.
         null: bool,
     },
     Deleted {
-        /// Whether a delete marker was made, and whether it is the null version.
+        /// Whether a delete marker was created, and whether it is the null version.
         marker: Option<bool>,
     },
     Removed {
@@ -104,7 +106,7 @@ pub struct Call {
     pub client: u64,
     pub key: u64,
     pub asked: Asked,
-    /// Names what the call writes.
+    /// Identifies the value that the call writes.
     pub mark: Mark,
     /// The last change of the settings that the client had seen; 0: none.
     pub planned: Mark,
@@ -134,10 +136,10 @@ impl std::fmt::Display for Call {
 struct Shared {
     calls: Vec<Option<Call>>,
     ids: BTreeMap<VersionId, Mark>,
-    /// Versions that appeared in answers, by key.
+    /// Versions that appeared in responses, by key.
     seen: BTreeMap<u64, Vec<(VersionId, Mark)>>,
     epochs: BTreeMap<Mark, u64>,
-    /// Of copies: the version whose bytes they have.
+    /// For each copy, the version whose data it has.
     bytes_of: BTreeMap<Mark, Mark>,
 }
 
@@ -149,7 +151,7 @@ pub struct Versions {
 
 enum Outcome {
     Told(Told),
-    /// The call certainly had no effect.
+    /// The call definitely had no effect.
     NotDone(String),
     Unknown(String),
 }
@@ -226,7 +228,7 @@ impl Versions {
         shared.calls.len() - 1
     }
 
-    /// Records the outcome of a call. Returns whether it was answered.
+    /// Records the outcome of a call. Returns whether it got a response.
     fn end(&self, call: usize, planned: Mark, outcome: Outcome) -> bool {
         let mut shared = self.shared.lock();
         let Some(open) = &mut shared.calls[call] else {
@@ -275,7 +277,7 @@ impl Versions {
         (planned, ended)
     }
 
-    /// `refusable`: refusals that are right. Any other one is reported.
+    /// `refusable` lists the expected rejections. Any other is reported.
     fn outcome<T>(
         &self,
         what: &str,
@@ -287,7 +289,7 @@ impl Versions {
             Ended::Answered(Ok(answer)) => Outcome::Told(told(answer)),
             Ended::Answered(Err(KvError::Refused(why))) => {
                 if !refusable.contains(&why) {
-                    self.wrong(format!("versions: {what} refused: {why}"));
+                    self.wrong(format!("versions: {what} rejected: {why}"));
                 }
                 Outcome::NotDone(why.to_string())
             }
@@ -301,7 +303,7 @@ impl Versions {
         }
     }
 
-    /// An answer said that this id belongs to that version.
+    /// Records that a response associated this ID with this version.
     fn learn(&self, key: u64, id: VersionId, mark: Mark) {
         let mut shared = self.shared.lock();
         let known = *shared.ids.entry(id).or_insert(mark);
@@ -533,7 +535,7 @@ impl Versions {
             other => {
                 let why = match other {
                     Ended::Answered(Err(error)) => error.to_string(),
-                    _ => "no answer, or not all of it".to_owned(),
+                    _ => "missing or incomplete response".to_owned(),
                 };
                 for call in calls {
                     self.end(call, planned, Outcome::NotDone(why.clone()));
@@ -580,7 +582,7 @@ impl Versions {
                     Outcome::Told(Told::Changed)
                 }
                 Ended::Answered(Err(KvError::Refused(why))) => {
-                    self.wrong(format!("versions: a change of the bucket refused: {why}"));
+                    self.wrong(format!("versions: a bucket change was rejected: {why}"));
                     Outcome::NotDone(why.to_string())
                 }
                 Ended::Answered(Err(
@@ -594,21 +596,22 @@ impl Versions {
         fine
     }
 
-    /// Reads everything through one node, when the clients have stopped.
+    /// Reads everything through one node, after the clients have stopped.
     pub async fn audit(&self, node: u64) -> Result<(), String> {
         let client = 100 + node;
         for key in 0..KEYS {
             if !self.look(client, node, key).await {
-                return Err(format!("node {node} does not read versions in the audit"));
+                return Err(format!("audit: node {node} cannot read versions"));
             }
         }
         match self.list(client, node).await {
             true => Ok(()),
-            false => Err(format!("node {node} does not list versions in the audit")),
+            false => Err(format!("audit: node {node} cannot list versions")),
         }
     }
 
-    /// Keys whose answers no order of the calls explains, and the number of keys that were not decided in time.
+    /// Returns the keys whose histories are not linearizable, and the number of keys whose check
+    /// did not finish in time.
     pub fn broken(&self) -> (Vec<String>, usize) {
         let shared = self.shared.lock();
         let known = Known {
@@ -627,7 +630,7 @@ impl Versions {
                     let lines: Vec<String> =
                         calls.iter().map(|call| format!("    {call}")).collect();
                     broken.push(format!(
-                        "versions of key {key}: no order of its calls explains what was told\n{}",
+                        "versions of key {key}: no order of its calls explains the responses\n{}",
                         lines.join("\n")
                     ));
                 }

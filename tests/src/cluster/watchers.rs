@@ -1,10 +1,13 @@
-//! Watchers: they follow the feed of changes through any node, and go on from their tokens when it dies.
+//! Watchers that follow the change feed through any node, and resume from their tokens when it
+//! crashes.
 //!
 //! Always true:
-//! * a watcher keeps nothing but a token, as bytes, and what it was told. It never lists anything;
-//! * one of them loses its token now and then, and goes on from an older one. What it is told again must be the same.
+//! * a watcher keeps only a serialized token and the changes that it received. It never lists
+//!   anything;
+//! * one watcher occasionally loses its token and resumes from an older one. Redelivered changes
+//!   must be identical.
 //!
-//! Elsewhere: what must hold (`invariants::feed`).
+//! Elsewhere: the invariants (`invariants::feed`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,16 +26,16 @@ use crate::rng::Rng;
 
 /// The number of watchers.
 pub const COUNT: usize = 2;
-/// For all nodes to hear of the new cluster version, and for a watcher to read to the end.
+/// Timeout for all nodes to learn the new cluster version, and for a watcher to read to the end.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// A watcher that hears nothing looks for itself after this time.
+/// A watcher that gets no notification polls after this time.
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 struct Watcher {
     token: Bytes,
-    /// Where it was some time ago.
+    /// An earlier token.
     older: Bytes,
     told: Told,
 }
@@ -51,26 +54,26 @@ impl Watchers {
         }
     }
 
-    /// Switches the feed on while the store is empty. It needs the newest cluster version.
+    /// Enables the feed while the store is empty. It needs the newest cluster version.
     pub async fn prepare(&self) -> Result<(), String> {
         let nodes = &self.clients.nodes;
         let access = nodes.access(1).zip(nodes.running(1));
         let Some(((kv, scope), running)) = access else {
-            return Err("node 1 does not run".to_owned());
+            return Err("node 1 is not running".to_owned());
         };
         let begun = scope.enter(async move {
             let upgraded = running.upgrade_cluster().await;
-            upgraded.map_err(|error| format!("no upgrade: {error}"))?;
+            upgraded.map_err(|error| format!("upgrade failed: {error}"))?;
             let deadline = now() + TIMEOUT.as_nanos() as u64;
             loop {
                 match kv.feed_now().await {
                     Ok(token) => return Ok(token.to_bytes()),
-                    Err(error) if now() > deadline => return Err(format!("no feed: {error}")),
+                    Err(error) if now() > deadline => return Err(format!("failed to enable the feed: {error}")),
                     Err(_) => clock::sleep(PAUSE).await,
                 }
             }
         });
-        let token = begun.await.map_err(|_| "node 1 died by itself")??;
+        let token = begun.await.map_err(|_| "node 1 crashed unexpectedly")??;
         let watcher = || Watcher {
             token: token.clone(),
             older: token.clone(),
@@ -90,7 +93,7 @@ impl Watchers {
                 let watcher = &mut self.watchers.lock()[number];
                 std::mem::swap(&mut watcher.token, &mut watcher.older);
             }
-            // Sometimes it dies while it works through a page.
+            // Sometimes the watcher crashes partway through a page.
             let done = match rng.percent(20) {
                 true => rng.below(4) as usize,
                 false => usize::MAX,
@@ -103,7 +106,8 @@ impl Watchers {
         }
     }
 
-    /// Reads one page, and notes its first `done` changes. Returns whether there is more; `None`: no answer.
+    /// Reads one page and records its first `done` changes. Returns whether there are more, or
+    /// `None` if there was no response.
     async fn read_on(
         &self,
         number: usize,
@@ -114,7 +118,7 @@ impl Watchers {
     ) -> Option<bool> {
         let token = self.watchers.lock()[number].token.clone();
         let Ok(token) = FeedToken::parse(&token) else {
-            self.wrong(format!("watcher {number}: its token is not understood"));
+            self.wrong(format!("watcher {number}: its token is invalid"));
             return None;
         };
         let after = token.clone();
@@ -152,7 +156,7 @@ impl Watchers {
             let known = watcher.told.entry(place).or_insert_with(|| change.clone());
             if *known != change {
                 self.wrong(format!(
-                    "two changes at one place: {known:?} and {change:?}"
+                    "two changes at the same position: {known:?} and {change:?}"
                 ));
             }
         }
@@ -175,14 +179,15 @@ impl Watchers {
         self.clients.wrong.lock().push(what);
     }
 
-    /// Reads to the end, each watcher through a node of its own, and compares with what is stored. Nobody writes any more.
+    /// Reads to the end, each watcher through its own node, and compares the result with the store.
+    /// All writes have stopped.
     pub async fn finish(&self, nodes: &[u64]) -> Result<Vec<String>, String> {
         let mut broken = Vec::new();
         for (number, node) in (0..COUNT).zip(nodes.iter().cycle()) {
             let deadline = now() + TIMEOUT.as_nanos() as u64;
             while self.read_on(number, *node, 100, usize::MAX, false).await != Some(false) {
                 if now() > deadline {
-                    return Err(format!("watcher {number} does not come to the end"));
+                    return Err(format!("watcher {number} did not reach the end of the feed"));
                 }
                 clock::sleep(PAUSE / 10).await;
             }
@@ -190,7 +195,7 @@ impl Watchers {
                 stored(&kv).await.map_err(KvError::Unavailable)
             });
             let Ended::Answered(Ok(stored)) = read.await else {
-                return Err(format!("node {node} does not list everything"));
+                return Err(format!("node {node} failed to list all versions"));
             };
             let told = &self.watchers.lock()[number].told;
             let found = feed::check(told, &stored);

@@ -1,7 +1,7 @@
-//! Raft's promises, checked on the wire: one leader and one vote per term, logs match, committed entries never change, and a node campaigns
-//! only if a majority would vote for it.
+//! Raft's guarantees, checked on the wire: one leader and one vote per term, logs match, committed
+//! entries never change, and a node campaigns only if a majority would vote for it.
 //!
-//! Always true: a node is judged by every message that it sends, also if the message is lost.
+//! Always true: every message that a node sends is checked, even if it is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +25,8 @@ struct Seen {
     committed: BTreeMap<(u32, u64), u64>,
     /// The candidate that a node voted for, by group, node and term.
     votes: BTreeMap<(u32, u64, u64), u64>,
-    /// Vote requests, by asker, its run, and number: the group, and the term of a pre-vote.
+    /// Vote requests, keyed by requester, its run, and number: the group, and the term of a
+    /// pre-vote.
     asked: BTreeMap<(u64, u64, u64), (u32, Option<u64>)>,
     /// Nodes that granted a pre-vote, by group, candidate and term.
     promises: BTreeMap<(u32, u64, u64), BTreeSet<u64>>,
@@ -47,7 +48,7 @@ impl Agreement {
         }
     }
 
-    /// Looks at one message.
+    /// Inspects one message.
     pub fn watch(&self, flight: SentMessage<'_>) {
         let Ok(message) = peer::Message::decode(flight.message.clone()) else {
             self.seen
@@ -83,7 +84,8 @@ impl Agreement {
                 let asked = (flight.to, message.asked_in_boot, number);
                 match seen.asked.get(&asked).copied() {
                     Some((group, None)) => seen.voted(flight.from, group, voted),
-                    // The answer names the voter's own vote, so the term is taken from the request.
+                    // The response carries the voter's own vote, so the term is taken from the
+                    // request.
                     Some((group, Some(term))) if voted.granted => {
                         let promises = seen.promises.entry((group, flight.to, term)).or_default();
                         promises.insert(flight.from);
@@ -95,7 +97,7 @@ impl Agreement {
                 what: Some(reply::What::Appended(said)),
             })) if said.outcome() == appended::Outcome::Unknown => {
                 seen.broken
-                    .push("an append was answered without an outcome".to_owned());
+                    .push("an append response has no outcome".to_owned());
             }
             _ => {}
         }
@@ -136,7 +138,7 @@ impl Seen {
                 known.0 == says.0 && (known.1 == says.1 || known.1.is_none() || says.1.is_none());
             if !same {
                 self.broken.push(format!(
-                    "group {group}: entry {} of term {} is not what it was",
+                    "group {group}: entry {} of term {} has changed",
                     id.index, id.term
                 ));
             }

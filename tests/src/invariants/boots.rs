@@ -1,7 +1,7 @@
 //! A node votes, campaigns and acknowledges entries only once half of the other voters, rounded down, have confirmed its boot.
 //!
-//! Always true: nodes are judged by the messages that they send, as in `agreement`. A confirmation counts from the moment at which it is
-//! sent, because nobody can have it earlier.
+//! Always true: nodes are checked by the messages that they send, as in `agreement`. A confirmation
+//! counts from the moment it is sent, because it cannot be received earlier.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,7 +41,7 @@ impl Boots {
         }
     }
 
-    /// Looks at one message.
+    /// Inspects one message.
     pub fn watch(&self, flight: SentMessage<'_>) {
         // `agreement` reports messages that cannot be read.
         let Ok(message) = peer::Message::decode(flight.message.clone()) else {
@@ -82,7 +82,7 @@ impl Boots {
 }
 
 impl Seen {
-    /// A restored disk starts with a used number. The nonce tells that it is another run.
+    /// A restored disk reuses a boot number. The nonce shows that it is a different run.
     fn runs(&mut self, this: (u64, u64), nonce: Bytes) {
         let run = self.runs.entry(this).or_default();
         if run.nonce != nonce {
@@ -93,8 +93,8 @@ impl Seen {
         }
     }
 
-    /// Half of the others must have confirmed, of both sets in a joint configuration. Any membership that there ever was counts, because the
-    /// node may not know the newest.
+    /// Half of the other voters must have confirmed, in both sets of a joint configuration. Any
+    /// past membership counts, because the node may not know the latest.
     fn counts(&mut self, this: (u64, u64), what: &str, memberships: &Memberships) {
         let nobody = BTreeSet::new();
         let confirmed = self

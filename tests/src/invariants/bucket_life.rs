@@ -1,11 +1,13 @@
-//! A bucket name has one bucket at a time or none. Each bucket begins empty, is deleted only while it has no objects, whatever uploads are
-//! open, and shows nothing of an earlier bucket of the same name.
+//! A bucket name refers to at most one bucket at a time. Each bucket starts empty, is deleted only
+//! while it has no objects (regardless of open uploads), and shows nothing from an earlier bucket
+//! of the same name.
 //!
 //! Always true:
-//! * an acknowledged write is in the bucket that its client had looked up, not in a later one of the same name;
-//! * the answer "not empty" was right at some moment of the call.
+//! * an acknowledged write is in the bucket that its client looked up, not in a later one of the
+//!   same name;
+//! * a "not empty" response was correct at some moment during the call.
 //!
-//! Elsewhere: the search for an order (`order`), who asks (`cluster::buckets`).
+//! Elsewhere: the search for an order (`order`), the clients (`cluster::buckets`).
 
 use super::order::{self, Found, Rule};
 use crate::cluster::buckets::{Asked, Call, Incarnation, KEYS, Told};
@@ -94,7 +96,7 @@ impl Rule for OneName {
     }
 }
 
-/// `calls`: of one name, which had no bucket before. Sorted by their beginning.
+/// `calls` are those for one name that initially had no bucket, sorted by start time.
 pub fn check(calls: &[Call]) -> Found {
     let says_something = |call: &&Call| {
         let looks = matches!(call.asked, Asked::Read(_) | Asked::Find);
@@ -155,7 +157,7 @@ mod tests {
 
     /// Deleting a bucket under an acknowledged object loses the object.
     #[test]
-    fn a_bucket_that_went_with_an_object_in_it_is_noticed() {
+    fn deleting_a_nonempty_bucket_is_detected() {
         let calls = [create(1, 10), put(2, 1, 20), drop(Told::Done, 30)];
         assert_eq!(check(&calls), Found::NoOrder);
         let calls = [create(1, 10), put(2, 1, 20), drop(Told::NotEmpty, 30)];
@@ -164,9 +166,9 @@ mod tests {
         assert_eq!(check(&calls), Found::NoOrder);
     }
 
-    /// A bucket of the same name begins empty; an older one's contents stay gone.
+    /// A new bucket of the same name starts empty, and the older one's contents do not reappear.
     #[test]
-    fn what_an_older_bucket_held_is_noticed_in_a_newer_one() {
+    fn old_contents_in_a_recreated_bucket_are_detected() {
         let gone = call(Asked::Delete(0), 0, Some(1), Told::Done, 30);
         let begun = [
             create(1, 10),
@@ -182,9 +184,9 @@ mod tests {
         assert_eq!(check(&with(late)), Found::NoOrder, "into the older one");
     }
 
-    /// A deletion without an answer happens once or never.
+    /// A deletion without a response takes effect at most once.
     #[test]
-    fn a_name_without_a_bucket_is_explained_by_a_deletion() {
+    fn missing_bucket_requires_a_deletion() {
         let none = call(Asked::Find, 0, None, Told::NoBucket, 40);
         assert_eq!(check(&[create(1, 10), none]), Found::NoOrder);
         let unknown = drop(Told::Nothing, 20);

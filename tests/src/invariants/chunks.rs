@@ -1,19 +1,22 @@
-//! At every moment, each chunk that a node's rows name is on its disk or on the list of missing copies.
+//! At all times, each chunk that a node's rows refer to is on its disk or on the list of missing
+//! copies.
 //!
-//! Some time after the faults have ended, every node has every chunk and inline content that its rows name, intact, and nothing else: no
-//! copy is missing, and abandoned stages and freed chunks are gone.
+//! Some time after the faults have ended, every node has an intact copy of every chunk and inline
+//! content that its rows refer to, and nothing else: no copy is missing, and abandoned stages and
+//! freed chunks are gone.
 
 use std::time::Duration;
 
 use minikv_core::node::Node;
 
-/// Time for the second promise: stages without progress are abandoned, and freed chunks are released 15 s later.
+/// Time allowed for the second guarantee: stages without progress are abandoned, and freed chunks
+/// are released 15 s later.
 pub const BOUND: Duration = Duration::from_secs(180);
 
-/// Lines that a failure shows.
+/// The number of lines shown for a failure.
 const SHOWN: usize = 20;
 
-/// What is unsettled on one node. `lost`: nodes that lost their disks for good.
+/// Reports unsettled storage on one node. `lost` lists the nodes that permanently lost their disks.
 pub fn check(node: u64, running: &Node, lost: &[u64]) -> Vec<String> {
     let loose = match running.unsettled_storage(lost) {
         Ok(loose) => loose,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use minikv_core::node::{Node, ReplicaStatus};
 
-/// Replicas whose digest is not that of their rows.
+/// Reports replicas whose digest does not match their rows.
 pub fn recounted(node: u64, running: &Node) -> Vec<String> {
     let wrong = match running.wrong_digests() {
         Ok(wrong) => wrong,

@@ -7,7 +7,7 @@ pub fn check(before: &BTreeMap<u32, u64>, after: &BTreeMap<u32, u64>) -> Vec<Str
     let changed = after.iter().filter_map(|(group, term)| {
         let was = before.get(group)?;
         (was != term)
-            .then(|| format!("group {group}: elected anew without a reason, term {was} to {term}"))
+            .then(|| format!("group {group}: unexpected election, term {was} to {term}"))
     });
     changed.collect()
 }

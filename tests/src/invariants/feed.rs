@@ -1,6 +1,7 @@
-//! Whoever has followed the feed of changes has what is stored, and each change goes on where the one before it ended.
+//! Replaying the change feed yields what is stored, and each change starts from the revision that
+//! the previous one left.
 //!
-//! Elsewhere: who reads the feed (`cluster::watchers`).
+//! Elsewhere: the feed's readers (`cluster::watchers`).
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use minikv_core::ids::{BucketId, GroupId};
 use minikv_core::kv::{ChangeKind, FeedPosition, KeyChange, Revision, VersionId};
 
-/// Changes by their place in the feed.
+/// Changes, keyed by their position in the feed.
 pub type Told = BTreeMap<(GroupId, FeedPosition), KeyChange>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -18,10 +19,10 @@ pub struct Known {
     pub is_marker: bool,
 }
 
-/// The versions of all keys, newest first. A key without versions is not in here.
+/// The versions of all keys, newest first. Keys without versions are omitted.
 pub type Keys = BTreeMap<(BucketId, Bytes), Vec<Known>>;
 
-/// `told`: everything since the store was empty. `stored`: what a listing shows now.
+/// `told` is every change since the store was empty. `stored` is what a listing shows now.
 pub fn check(told: &Told, stored: &Keys) -> Vec<String> {
     let (mut keys, mut broken) = (Keys::new(), Vec::new());
     for change in told.values() {
@@ -31,8 +32,8 @@ pub fn check(told: &Told, stored: &Keys) -> Vec<String> {
         apply(versions, change);
         if missed || newest(versions) != change.after {
             let key = String::from_utf8_lossy(&change.key);
-            broken.push(format!("a hole in the feed at {key}: {change:?}"));
-            // One hole breaks all that follows it.
+            broken.push(format!("gap in the feed at {key}: {change:?}"));
+            // One gap invalidates everything after it.
             return broken;
         }
     }
@@ -44,7 +45,7 @@ pub fn check(told: &Told, stored: &Keys) -> Vec<String> {
     {
         let (followed, there) = (keys.get(name), stored.get(name));
         broken.push(format!(
-            "the feed leads to {followed:?} under {name:?}, and there is {there:?}"
+            "the feed yields {followed:?} for {name:?}, but the store has {there:?}"
         ));
     }
     broken
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_was_not_told_is_noticed() {
+    fn missing_change_is_detected() {
         let (told, stored) = history();
         assert_eq!(check(&told, &stored), Vec::<String>::new());
         for place in told.keys() {

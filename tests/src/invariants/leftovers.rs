@@ -1,5 +1,6 @@
-//! A minute after the last call nothing is stuck: no transaction, no intent, no bucket change that a group has not heard of, and no session
-//! of an earlier run (an idle session ends after some seconds).
+//! A minute after the last call, nothing is stuck: no transaction, no intent, no bucket change that
+//! a group has not received, and no session from an earlier run (an idle session ends after a few
+//! seconds).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use minikv_core::kv::KvError;
 use minikv_core::node::Node;
 
-/// What is left on the replicas of these nodes.
+/// Reports leftovers on the replicas of these nodes.
 pub fn check(nodes: &[Arc<Node>]) -> Vec<String> {
     let left = nodes.iter().map(|node| node.unfinished_work());
     let left = left.collect::<Result<Vec<_>, KvError>>();
@@ -30,6 +31,6 @@ fn sessions(nodes: &[Arc<Node>]) -> Result<Vec<String>, KvError> {
     }
     let left = there.difference(&own);
     Ok(left
-        .map(|(group, id)| format!("g{group}: session {id} of nobody"))
+        .map(|(group, id)| format!("g{group}: orphaned session {id}"))
         .collect())
 }

@@ -1,10 +1,11 @@
-//! In every prefix of the history, the acknowledged writes fit the limit; and a write is refused only if there was a moment without room
-//! for it.
+//! In every prefix of the history, the acknowledged writes fit the limit. A write is rejected only
+//! if there was a moment when it did not fit.
 //!
-//! Always true: a call happened at one moment between its beginning and its end. So an object is certainly stored after its PUT has
-//! returned and until its DELETE is called, and it may take room from the call of its PUT until its DELETE has returned.
+//! Always true: a call takes effect at one moment between its start and its end. An object is
+//! therefore definitely stored from the return of its PUT until its DELETE is called, and may use
+//! quota from the call of its PUT until its DELETE returns.
 //!
-//! Elsewhere: who asks (`cluster::limits`).
+//! Elsewhere: the clients (`cluster::limits`).
 
 use minikv_core::kv::{Limit, Room};
 
@@ -13,14 +14,14 @@ use crate::cluster::limits::{Asked, Call, LARGE, Told, Whose};
 
 const ACCOUNTS: [Whose; 2] = [Whose::Bucket, Whose::Tenant];
 
-/// What is known of an object from the calls for it.
+/// The facts about an object that follow from its calls.
 #[derive(Clone, Copy)]
 struct Object {
     put: Call,
     size: u64,
-    /// It is certainly there from then on, and before that.
+    /// The half-open interval in which it definitely exists.
     there: (u64, u64),
-    /// When it may have taken room.
+    /// The interval in which it may have used quota.
     perhaps: (u64, u64),
 }
 
@@ -66,7 +67,7 @@ fn objects(calls: &[Call]) -> Vec<Object> {
         let gone = match put.told {
             Told::Done => deleted.unwrap_or(NEVER),
             Told::Full => put.returned,
-            // Its stage holds room until it is abandoned.
+            // Its stage reserves quota until it is abandoned.
             Told::NotDone if size >= LARGE => NEVER,
             Told::NotDone => put.returned,
             // It may be written after it was deleted.
@@ -82,7 +83,8 @@ fn objects(calls: &[Call]) -> Vec<Object> {
     puts.map(object).collect()
 }
 
-/// There is one operator, so a change is over at the latest when the next one is done.
+/// There is only one operator, so a limit is superseded at the latest when the next change
+/// completes.
 fn limits(calls: &[Call], whose: Whose) -> Vec<Limited> {
     let mut found = vec![Limited {
         limit: Limit::NONE,
@@ -121,7 +123,8 @@ fn fits(used: Room, limit: Limit) -> bool {
         && limit.objects.is_none_or(|limit| used.objects <= limit)
 }
 
-/// What is certainly stored at `now` was all there when the last of it was written. A limit that was in force then must allow it.
+/// All objects that are definitely stored at `now` existed when the last of them was written. A
+/// limit in force at that time must allow them.
 fn over(objects: &[Object], limits: &[Vec<Limited>; 2], now: u64) -> Option<String> {
     let there = objects
         .iter()
@@ -142,7 +145,8 @@ fn over(objects: &[Object], limits: &[Vec<Limited>; 2], now: u64) -> Option<Stri
     None
 }
 
-/// Whether there was room at every moment of this refused PUT. What takes room or limits it begins at some moment, so these are enough.
+/// Reports a rejected PUT that would have fit at every moment. It is enough to check the moments at
+/// which an object or a limit starts to apply.
 fn refused_for_nothing(
     objects: &[Object],
     limits: &[Vec<Limited>; 2],
@@ -156,7 +160,7 @@ fn refused_for_nothing(
     for now in moments.filter(|now| (put.called..=put.returned).contains(now)) {
         let there = objects.iter().filter(|object| {
             let (from, until) = object.perhaps;
-            // Deleted at this moment, it makes place for another one that begins now.
+            // An object deleted at this moment frees its quota for one that starts now.
             object.put != put && from <= now && now < until
         });
         let used = sum(there.chain([refused]));
@@ -170,7 +174,7 @@ fn refused_for_nothing(
         most.objects = most.objects.max(used.objects);
     }
     Some(format!(
-        "refused, although with it there were never more than {most:?}"
+        "rejected, although usage including it never exceeded {most:?}"
     ))
 }
 
@@ -204,7 +208,8 @@ mod tests {
         )
     }
 
-    /// Six bytes are there and deleted at some time, and another object comes from 10 to 20.
+    /// A six-byte object is stored and later deleted, and another object is written between times
+    /// 10 and 20.
     fn history(second: u64, deleted: u64, told: Told) -> Vec<Call> {
         vec![
             limit(10, 1, 2),
@@ -218,9 +223,9 @@ mod tests {
         check(calls).is_empty()
     }
 
-    /// Whatever order of overlapping calls explains the answers is accepted.
+    /// Any order of overlapping calls that explains the responses is accepted.
     #[test]
-    fn one_byte_over_a_limit_is_seen() {
+    fn one_byte_over_a_limit_is_detected() {
         assert!(is_sound(&history(4, 30, Told::Done)));
         assert!(!is_sound(&history(5, 30, Told::Done)));
         assert!(is_sound(&history(5, 15, Told::Done)), "deleted meanwhile");
@@ -230,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn two_writes_at_the_same_time_do_not_share_the_last_room() {
+    fn concurrent_writes_cannot_both_take_the_last_capacity() {
         let mut both = vec![
             limit(10, 1, 2),
             call(Asked::Put(1, 6), 3, 9, Told::Done),
@@ -242,11 +247,11 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_needs_a_moment_without_room() {
+    fn rejection_requires_a_moment_without_capacity() {
         assert!(is_sound(&history(5, 30, Told::Full)));
         assert!(!is_sound(&history(4, 30, Told::Full)));
         assert!(!is_sound(&history(10, 5, Told::Full)), "deleted before");
-        // What was there at first was gone before the rest came.
+        // The first object was deleted before the later one was written.
         let mut moved = history(5, 12, Told::Full);
         moved.push(call(Asked::Put(3, 5), 14, 16, Told::Done));
         assert!(is_sound(&moved));

@@ -1,6 +1,8 @@
-//! Each key is linearizable: every call seems to take effect at one moment between its beginning and its answer.
+//! Each key is linearizable: every call appears to take effect at one moment between its start and
+//! its response.
 //!
-//! That includes the survival of acknowledged writes: the audit reads every key at the end, and no order explains a read that misses one.
+//! This covers the durability of acknowledged writes: the audit reads every key at the end, and no
+//! order explains a read that misses one.
 //!
 //! Elsewhere: the search for such an order (`order`).
 
@@ -52,7 +54,7 @@ impl Rule for OneKey {
     }
 }
 
-/// `calls`: of one key, which did not exist before. Sorted by their beginning.
+/// `calls` are those for one key that initially did not exist, sorted by start time.
 pub fn check(calls: &[Call]) -> Found {
     order::search(&OneKey, None, calls)
 }
@@ -81,9 +83,9 @@ mod tests {
         call(What::Read, Told::Found(found), called, returned)
     }
 
-    /// What was acknowledged before a read began is what the read finds, or something newer.
+    /// A read returns the last write acknowledged before it began, or a newer one.
     #[test]
-    fn a_lost_write_and_a_stale_read_are_noticed() {
+    fn lost_write_and_stale_read_are_detected() {
         let done = put(1, Told::Done, 10, 20);
         assert_eq!(check(&[done, read(Some(1), 30, 40)]), Found::Order);
         assert_eq!(check(&[done, read(None, 30, 40)]), Found::NoOrder);
@@ -92,9 +94,9 @@ mod tests {
         assert_eq!(check(&[done, newer, read(Some(1), 50, 60)]), Found::NoOrder);
     }
 
-    /// A write without an answer may come late, but once seen it stays.
+    /// A write without a response may take effect late, but once seen it stays.
     #[test]
-    fn a_write_of_unknown_outcome_happens_once_or_never() {
+    fn write_with_unknown_outcome_happens_at_most_once() {
         let unknown = put(1, Told::Nothing, 10, NEVER);
         assert_eq!(check(&[unknown, read(None, 30, 40)]), Found::Order);
         assert_eq!(
@@ -125,7 +127,7 @@ mod tests {
         assert_eq!(
             check(&alone),
             Found::NoOrder,
-            "refused, and nothing was there"
+            "rejected although the key was absent"
         );
         let matched = call(What::Put(3, Only::IfMatches(1)), Told::Done, 30, 40);
         assert_eq!(check(&[one[0], one[1], matched]), Found::Order);
@@ -133,9 +135,9 @@ mod tests {
         assert_eq!(check(&[one[0], one[1], mismatched]), Found::NoOrder);
     }
 
-    /// Many writers of unknown outcome do not make the search endless.
+    /// The search terminates even with many writes of unknown outcome.
     #[test]
-    fn a_long_history_with_open_ends_is_decided() {
+    fn long_history_with_unknown_outcomes_is_decided() {
         let mut calls = Vec::new();
         for at in 0..200u64 {
             let from = 100 * at;

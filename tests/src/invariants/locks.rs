@@ -1,15 +1,17 @@
-//! Who holds a lock holds it until its time to live has passed since the last renewal was sent, and fencing tokens only grow.
+//! A lock is held until its TTL has passed since the last renewal was sent, and fencing tokens only
+//! increase.
 //!
 //! ```text
-//!   client A   renew ───── renewed                          | ttl after it asked
-//!                          |<── nobody may see it gone ────>|
+//!   client A   renew ───── renewed                          | ttl after the request
+//!                          |<── must not appear absent ────>|
 //! ```
-//! Time is that of the simulation. Clocks of nodes may run a tenth too fast, so a tenth of the time is not counted on.
+//! Times are simulation times. Node clocks may run 10% fast, so the last 10% of the TTL is not
+//! relied on.
 
 use crate::cluster::history::NEVER;
 use crate::cluster::locks::{Asked, Call, TTL, Told};
 
-/// What is certain of a lock: from the answer on, to the end of its time.
+/// The interval in which a lock is definitely held: from the response until its TTL ends.
 struct Held {
     from: u64,
     until: u64,
@@ -21,7 +23,8 @@ fn held(call: &Call, calls: &[Call]) -> Option<Held> {
     };
     let ttl = TTL.as_nanos() as u64;
     let until = call.called + ttl - ttl / 10;
-    // Whoever gives a lock back has taken it himself, so nobody else's is meant.
+    // A client only releases a lock that it acquired, so a release never affects another client's
+    // lock.
     let given_back = calls.iter().filter(|other| {
         other.lock == call.lock && other.asked == Asked::GiveBack && other.called >= call.returned
     });
@@ -32,7 +35,7 @@ fn held(call: &Call, calls: &[Call]) -> Option<Held> {
     })
 }
 
-/// Whether this call has seen that the lock is not there any more.
+/// Whether this call observed that the lock is gone.
 fn has_seen_it_gone(call: &Call, of: &Call) -> bool {
     match call.told {
         Told::Free => true,
@@ -56,7 +59,7 @@ pub fn check(calls: &[Call]) -> Vec<String> {
         });
         if let Some(early) = early {
             broken.push(format!(
-                "a lock was gone before its time:\n    {call}\n    {early}"
+                "a lock expired early:\n    {call}\n    {early}"
             ));
         }
         let older = calls.iter().find(|other| {
@@ -67,7 +70,7 @@ pub fn check(calls: &[Call]) -> Vec<String> {
             is_later && matches!(call.told, Told::There(before) if revision < before)
         });
         if let Some(older) = older {
-            broken.push(format!("a revision went back:\n    {call}\n    {older}"));
+            broken.push(format!("a revision decreased:\n    {call}\n    {older}"));
         }
     }
     broken
@@ -93,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_that_ends_early_is_noticed() {
+    fn lock_that_expires_early_is_detected() {
         let taken = call(Asked::Take, FIRST, 0);
         let look = |told, at| call(Asked::Look, told, at);
         assert!(check(&[taken, look(FIRST, SECOND), look(Told::Free, 5 * SECOND)]).is_empty());
@@ -112,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fencing_token_that_goes_back_is_noticed() {
+    fn decreasing_fencing_token_is_detected() {
         let second = call(Asked::Take, Told::There(Revision(2)), 0);
         let first = call(Asked::Take, FIRST, 9 * SECOND);
         assert_eq!(check(&[second, first]).len(), 1);

@@ -1,7 +1,8 @@
 //! The voters of each group, read from the entries on the wire. `agreement` and `boots` need them.
 //!
-//! Always true: a membership is known here before another node can act on it, because it travels as an entry. Two are not: the first one
-//! of a group, whose voters are the founders of the cluster, and one that a leader wrote and has sent to nobody.
+//! Always true: a membership is known here before another node can act on it, because it is sent as
+//! an entry. The two exceptions are a group's first membership, whose voters are the founders of
+//! the cluster, and one that a leader wrote but has not sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use prost::Message;
 /// One set of voters; two in a joint configuration.
 pub type Voters = Vec<BTreeSet<u64>>;
 
-/// As log entries carry it, behind one byte 0.
+/// As encoded in log entries, after a single zero byte.
 #[derive(Clone, PartialEq, Message)]
 struct MembershipRow {
     #[prost(message, repeated, tag = "1")]
@@ -53,7 +54,7 @@ impl Memberships {
         }
     }
 
-    /// Looks at one message. Must see it before `agreement` and `boots` do.
+    /// Inspects one message. Must be called before `agreement` and `boots` see it.
     pub fn watch(&self, flight: SentMessage<'_>) {
         let Ok(message) = peer::Message::decode(flight.message.clone()) else {
             return;
@@ -81,8 +82,8 @@ impl Memberships {
         }
     }
 
-    /// The membership of a log that ends with this entry. If nobody was sent that entry, a change of members may have ended with it: then
-    /// only the new ones count.
+    /// The membership of a log that ends with this entry. If the entry was never sent, it may have
+    /// completed a membership change, so only the new voters count.
     pub fn of_log(&self, group: u32, last: peer::LogId) -> Voters {
         let mut voters = self.last_sent(group, last);
         let seen = self.seen.lock();
@@ -108,13 +109,14 @@ impl Memberships {
                 _ => break,
             }
         }
-        // Earlier entries were never sent: the newest membership that was, or the first one.
+        // Earlier entries were never sent, so use the latest membership that was, or the initial
+        // one.
         let mut earlier = seen.memberships.range((group, 0, 0)..(group, index, 0));
         let earlier = earlier.next_back().map(|(_, voters)| voters.clone());
         earlier.unwrap_or_else(|| vec![seen.founders.clone()])
     }
 
-    /// Whether this holds for any membership that there ever was.
+    /// Whether this holds for any current or past membership.
     pub fn any(&self, is_so: impl Fn(&Voters) -> bool) -> bool {
         let seen = self.seen.lock();
         is_so(&vec![seen.founders.clone()]) || seen.memberships.values().any(is_so)
@@ -135,10 +137,10 @@ fn voters_of(data: &Bytes) -> Option<Voters> {
 mod tests {
     use super::*;
 
-    /// Node 3 led, wrote the end of a change of members, and lost power before it sent it. It knows by itself who may elect it. Found by
-    /// seed 6000333.
+    /// Node 3 was the leader, wrote the end of a membership change, and lost power before sending
+    /// it. Only it knows which nodes may elect it. Found by seed 6000333.
     #[test]
-    fn a_leader_knows_a_membership_that_it_has_sent_to_nobody() {
+    fn leader_knows_a_membership_that_it_never_sent() {
         let memberships = Memberships::new([1, 2, 3]);
         let joint = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 3, 4])];
         let sent = |index| peer::LogId { index, term: 3 };

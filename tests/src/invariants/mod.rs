@@ -1,8 +1,8 @@
-//! What must hold in a cluster whatever happens: one file for each promise.
+//! The invariants that a cluster must always satisfy, one file per guarantee.
 //!
 //! ```text
 //!   during the simulation      agreement, boots, copies;  memberships (who votes)
-//!   answers to clients         linearizable, pairs, versioned, bucket_life, limits, locks, feed;  order (the search that they share)
+//!   responses to clients       linearizable, pairs, versioned, bucket_life, limits, locks, feed;  order (the search that they share)
 //!   after the faults           leftovers, pairs, chunks, usage, progress
 //!   without faults             elections
 //! ```

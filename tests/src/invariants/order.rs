@@ -1,16 +1,17 @@
-//! Looks for an order of calls that respects time and explains every answer: the search of Wing and Gong, with Lowe's memory of failed
-//! attempts.
+//! Searches for an order of calls that respects real time and explains every response. This is the
+//! Wing and Gong algorithm with Lowe's memoization of failed attempts.
 //!
 //! Always true:
-//! * a write without an answer may take effect at any moment after its beginning, or never;
-//! * a read that fits the current state is taken at once. It changes nothing, so no order is lost.
+//! * a write without a response may take effect at any moment after its start, or never;
+//! * a read that matches the current state is placed immediately. It changes nothing, so no order
+//!   is missed.
 
 use std::collections::HashSet;
 use std::hash::Hash;
 
 use crate::cluster::history::NEVER;
 
-/// Steps of a search before it gives up.
+/// The number of steps after which a search gives up.
 const BUDGET: u64 = 5_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,10 +22,10 @@ pub enum Found {
     Undecided,
 }
 
-/// How an object (a key, a bucket) behaves when its calls come one after the other.
+/// The sequential behavior of an object, such as a key or a bucket.
 pub trait Rule {
     type State: Clone + Eq + Hash;
-    /// A call with its answer.
+    /// A call with its response.
     type Call;
 
     fn called(call: &Self::Call) -> u64;
@@ -32,7 +33,7 @@ pub trait Rule {
     fn returned(call: &Self::Call) -> u64;
     /// Whether the call changes nothing.
     fn only_looks(call: &Self::Call) -> bool;
-    /// The state after the call. `None`: the answer does not fit the state before it.
+    /// The state after the call, or `None` if the response does not match the state before it.
     fn step(&self, state: &Self::State, call: &Self::Call) -> Option<Self::State>;
 }
 
@@ -44,7 +45,7 @@ struct Search<'a, R: Rule> {
     left: u64,
 }
 
-/// `first`: the state before all calls. `calls`: sorted by their beginning.
+/// `first` is the initial state. `calls` are sorted by start time.
 pub fn search<R: Rule>(rule: &R, first: R::State, calls: &[R::Call]) -> Found {
     let mut search = Search {
         rule,
@@ -68,13 +69,14 @@ impl<R: Rule> Search<'_, R> {
         R::returned(&self.calls[call])
     }
 
-    /// Calls that may come next, those with an answer first. Empty once all calls with an answer have happened.
+    /// The calls that may come next, those with a response first. Empty once all calls with a
+    /// response are placed.
     fn next(&self, done: &[u64], from: usize) -> Vec<usize> {
         let open = || (from..self.calls.len()).filter(|&call| !Self::has(done, call));
         let mut first_end = NEVER;
         let mut last = from;
         for call in open() {
-            // All later calls began after this answer.
+            // All later calls began after this response.
             if R::called(&self.calls[call]) > first_end {
                 break;
             }

@@ -1,4 +1,5 @@
-//! Transactions are atomic: two keys that are only written together change at one moment, also for who reads one of them.
+//! Transactions are atomic: two keys that are only written together change at the same moment, even
+//! for a client that reads only one of them.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use super::linearizable::{self, Found};
 use crate::cluster::clients::{PAIR_COUNT, PAIRS};
 use crate::cluster::history::{Call, History, Told, Value, What};
 
-/// `found`: what a node shows when the clients have stopped.
+/// `found` is what a node returns after the clients have stopped.
 pub fn check(node: u64, found: &BTreeMap<u64, Option<Value>>) -> Vec<String> {
     let first = found
         .iter()
@@ -20,7 +21,8 @@ pub fn check(node: u64, found: &BTreeMap<u64, Option<Value>>) -> Vec<String> {
     torn.collect()
 }
 
-/// What clients were told during the whole simulation, and how many pairs remained undecided.
+/// Checks the responses of the whole simulation. Returns the violations and the number of undecided
+/// pairs.
 pub fn check_history(history: &History) -> (Vec<String>, usize) {
     let (mut broken, mut undecided) = (Vec::new(), 0);
     for first in (0..PAIR_COUNT).map(|pair| PAIRS + 2 * pair) {
@@ -32,7 +34,7 @@ pub fn check_history(history: &History) -> (Vec<String>, usize) {
                 let lines: Vec<String> = calls.iter().map(|call| format!("    {call}")).collect();
                 let (second, lines) = (first + 1, lines.join("\n"));
                 broken.push(format!(
-                    "keys {first} and {second} are written together: no order of transactions explains what was told\n{lines}"
+                    "keys {first} and {second} are written together: no order of transactions explains the responses\n{lines}"
                 ));
             }
         }
@@ -40,8 +42,8 @@ pub fn check_history(history: &History) -> (Vec<String>, usize) {
     (broken, undecided)
 }
 
-/// The calls of both keys, as if they were one. A write is in both histories and counts once; a refusal is only in that of the key whose
-/// check failed.
+/// Merges the calls of both keys as if they were one key. A write is in both histories and counts
+/// once. A rejection is only in the history of the key whose check failed.
 fn as_one(first: Vec<Call>, second: Vec<Call>) -> Vec<Call> {
     let only_here = |call: &Call| call.what == What::Read || call.told == Told::Refused;
     let mut calls = first;
@@ -66,9 +68,10 @@ mod tests {
         }
     }
 
-    /// Each key alone is in order here. Who read the new value of one and then the old value of the other saw half a transaction.
+    /// Each key is linearizable on its own, but reading the new value of one and then the old value
+    /// of the other exposes half a transaction.
     #[test]
-    fn half_a_transaction_is_noticed_although_the_other_half_comes() {
+    fn partial_transaction_is_detected_even_if_it_completes_later() {
         let write = |value, called, returned| {
             [0, 1].map(|key| {
                 let put = What::Put(value, Only::Always);

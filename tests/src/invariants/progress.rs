@@ -13,20 +13,21 @@ use crate::cluster::objects;
 /// In simulated time.
 pub const BOUND: Duration = Duration::from_secs(10);
 
-/// Keys that are written. They lie in all groups.
+/// The number of keys written. They cover all groups.
 const PROBES: u64 = 8;
 
-/// Writes and reads through one node until everything succeeds. The error is that of the last try.
+/// Writes and reads through one node until everything succeeds. Returns the error of the last
+/// attempt.
 pub async fn check(nodes: &Nodes, bucket: &Bucket, node: u64) -> Result<(), String> {
-    let last = parking_lot::Mutex::new("it was not asked yet".to_owned());
+    let last = parking_lot::Mutex::new("no attempt has finished".to_owned());
     let tried = clock::timeout(BOUND, async {
         loop {
             match nodes.access(node) {
-                None => *last.lock() = "it does not run".to_owned(),
+                None => *last.lock() = "it is not running".to_owned(),
                 Some((kv, scope)) => match scope.enter(once(&kv, bucket, node)).await {
                     Ok(Ok(())) => return,
                     Ok(Err(error)) => *last.lock() = error.to_string(),
-                    Err(_) => *last.lock() = "it died".to_owned(),
+                    Err(_) => *last.lock() = "it crashed".to_owned(),
                 },
             }
             clock::sleep(Duration::from_millis(100)).await;

@@ -1,5 +1,5 @@
-//! The usage of a bucket is what is stored in it, and that of a tenant is what its buckets use. Without clients, nothing is reserved for
-//! later writes.
+//! A bucket's usage matches its contents, and a tenant's usage is the sum of its buckets. Without
+//! clients, nothing is reserved for later writes.
 
 use bytes::Bytes;
 use minikv_core::kv::{Bucket, Kv, KvError, ListItem, ListRequest, Usage, VersionId};
@@ -46,7 +46,7 @@ pub async fn check(kv: &Kv, bucket: &Bucket) -> Result<Vec<String>, KvError> {
     let held = (usage.uploads, usage.reserved, usage.reserved_versions);
     if held != (0, 0, 0) {
         wrong.push(format!(
-            "{name}: {held:?} uploads, bytes and versions are held for what is over"
+            "{name}: {held:?} uploads, bytes and versions are still reserved for finished requests"
         ));
     }
     Ok(wrong)

@@ -1,16 +1,16 @@
-//! A key with versions is linearizable, too: writes come in one order, which every reader sees, and an older version stays as it is until
-//! it is deleted by its id.
+//! A versioned key is linearizable too: all readers see writes in the same order, and an older
+//! version is unchanged until it is deleted by its ID.
 //!
 //! ```text
 //!   versioning     PUT                          DELETE
 //!   off            replaces what is there       nothing is left
 //!   enabled        on top of what is there      a marker on top
-//!   suspended      on top, as the null version  a null marker on top       (the null version before it goes)
+//!   suspended      on top, as the null version  a null marker on top       (replacing the previous null version)
 //! ```
-//! Always true: versioning changes for a key at one moment during the call that changes it, and before every write of a client that had
-//! seen the change.
+//! Always true: for each key, a versioning change takes effect at one moment during its call, and
+//! before every write by a client that had seen the change.
 //!
-//! Elsewhere: the search for such an order (`order`), who asks (`cluster::versions`).
+//! Elsewhere: the search for such an order (`order`), the clients (`cluster::versions`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ struct One {
 struct Key {
     /// 0 off, 1 enabled, 2 suspended, because `Versioning` cannot be hashed.
     versioning: u8,
-    /// The epoch of the last change of the bucket, as far as an answer showed it.
+    /// The epoch of the bucket's last change, if a response showed it.
     epoch: u64,
     /// Changes of the bucket that have happened.
     changes: BTreeSet<Mark>,
@@ -69,11 +69,11 @@ impl Key {
     }
 }
 
-/// What answers have shown besides the calls of one key.
+/// Facts learned from responses, beyond the calls of one key.
 pub struct Known {
-    /// What was written under an id.
+    /// The mark written under each ID.
     pub ids: BTreeMap<VersionId, Mark>,
-    /// The epoch that a change of the bucket led to.
+    /// The epoch that resulted from each change of the bucket.
     pub epochs: BTreeMap<Mark, u64>,
 }
 
@@ -85,7 +85,7 @@ impl Known {
                 one.is_marker
                     && match self.ids.get(&id) {
                         Some(mark) => *mark == one.mark,
-                        // A call without an answer made it.
+                        // It was created by a call that got no response.
                         None => !self.ids.values().any(|mark| *mark == one.mark),
                     }
             }
@@ -125,7 +125,7 @@ impl Rule for Known {
                 let new = key.install(call.mark, false);
                 match told {
                     Told::Put { null } => there && *null == new.null,
-                    // The source was gone, so the copy was refused.
+                    // The source was gone, so the copy was rejected.
                     _ if !there => return Some(state.clone()),
                     _ => *told == Told::Nothing,
                 }
@@ -174,13 +174,13 @@ impl Rule for Known {
     }
 }
 
-/// A key, as the search keeps it.
+/// The state of a key during the search.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct KeyState(Key);
 
-/// `calls`: of one key of a bucket that began without versioning. Sorted by their beginning.
+/// `calls` are those for one key of an initially unversioned bucket, sorted by start time.
 pub fn check(known: &Known, calls: &[Call]) -> Found {
-    // Reads without an answer say nothing.
+    // Reads without a response carry no information.
     let says_something = |call: &&Call| {
         let looks = matches!(call.asked, Asked::Look | Asked::LookAt(_) | Asked::List);
         !(looks && call.returned == NEVER)
@@ -240,9 +240,10 @@ mod tests {
         call(asked, mark, Told::Changed, called)
     }
 
-    /// What was written once versioning was on stays; what was there before is the null version.
+    /// Versions written after versioning was enabled are kept, and the earlier object is the null
+    /// version.
     #[test]
-    fn a_version_that_went_without_being_deleted_is_noticed() {
+    fn version_lost_without_a_delete_is_detected() {
         let calls = [put(1, true, 10), enabled(90, 20), put(2, false, 30)];
         let with = |last: Call| [&calls[..], &[last]].concat();
         let both = all(&[(2, false), (1, true)], 40);
@@ -252,9 +253,9 @@ mod tests {
         assert_eq!(found(&with(swapped)), Found::NoOrder);
     }
 
-    /// Whoever has seen that versioning is on has their write kept as a version.
+    /// A write by a client that has seen versioning enabled is kept as a version.
     #[test]
-    fn a_write_by_older_facts_than_its_writer_had_seen_is_noticed() {
+    fn write_applied_with_stale_bucket_state_is_detected() {
         let asked = Asked::Switch(Versioning::Enabled);
         let unknown = call(asked, 90, Told::Nothing, 10);
         let seen = |null| Call {
