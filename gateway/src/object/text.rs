@@ -29,7 +29,7 @@ pub enum Syntax {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TextError {
     #[error(
-        "line {line} is not valid UTF-8, probably because an editor saved it in a Windows code page; save it as UTF-8, or convert it: iconv -f WINDOWS-1252 -t UTF-8 OLD > NEW"
+        "line {line} is not in UTF-8, probably because an editor saved it in a Windows code page; save it as UTF-8, or convert it: iconv -f WINDOWS-1252 -t UTF-8 OLD > NEW"
     )]
     NotUtf8 { line: usize },
     #[error(

@@ -1,4 +1,4 @@
-//! S3 on the wire.
+//! The S3 wire protocol.
 //!
 //! ```text
 //!   request -> front       checks headers, verifies the signature, removes the body's framing
@@ -7,8 +7,9 @@
 //!           -> ops         executes the call
 //!           -> error       errors as S3's codes and XML, request ids
 //! ```
-//! s3s gets only what it needs to find the operation and parse its query and XML. Signatures, framing, headers, bodies and
-//! errors are handled here: see `docs/decisions/own-signatures.md`.
+//! s3s receives only what it needs to identify the operation and parse its query and XML.
+//! Signatures, framing, headers, bodies and errors are handled here: see
+//! `docs/decisions/own-signatures.md`.
 
 mod access;
 mod acl;
@@ -59,6 +60,6 @@ mod uploads;
 mod wire;
 mod xml;
 
-/// The name of the operation (`PutObject`), an extension of the response for metrics and logs.
+/// The operation name (`PutObject`), stored as a response extension for metrics and logs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ApiName(pub &'static str);

@@ -12,7 +12,7 @@ use crate::object::etag::hex;
 use crate::object::notification::{Rule, RuleError};
 use crate::ops::{self, OpContext};
 
-/// A bucket without rules has an empty document.
+/// Returns an empty document for a bucket without rules.
 pub async fn get_bucket_notification_configuration(
     ctx: &OpContext,
     call: &Call,
@@ -49,8 +49,7 @@ pub async fn put_bucket_notification_configuration(
     ];
     if let Some((_, name)) = others.iter().find(|(is_there, _)| *is_there) {
         let message = format!(
-            "minikv does not have {name} in PutBucketNotificationConfiguration: write a QueueConfiguration with the ARN of a target, \
-             arn:minikv:sqs::NAME:webhook"
+            "minikv does not support {name} in PutBucketNotificationConfiguration: use a QueueConfiguration with the ARN of a target, arn:minikv:sqs::NAME:webhook"
         );
         return Err(WireError::bad("NotImplemented", message));
     }

@@ -1,4 +1,4 @@
-//! Calls on objects.
+//! Object operations.
 
 use http::header::{CACHE_CONTROL, EXPIRES};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -92,7 +92,7 @@ fn get(
     })
 }
 
-/// The headers for caches are those of the 200, so `response-*` parameters replace them in a 304, too.
+/// A 304 has the same cache headers as the 200, so `response-*` parameters override them there too.
 fn failed(call: &Call, error: ops::OpError) -> WireError {
     let mut error = WireError::from(error);
     if error.status == StatusCode::NOT_MODIFIED {
@@ -228,7 +228,7 @@ fn delete_outcome(document: &mut Document, outcome: ops::DeleteOutcome, quiet: b
             let made = reply.marker && version.is_none();
             inner.maybe("VersionId", version.filter(|_| !made));
             if reply.marker {
-                // Of the new delete marker, or of the deleted one.
+                // The ID of the new delete marker, or of the deleted one.
                 inner.flag("DeleteMarker", true);
                 inner.maybe("DeleteMarkerVersionId", reply.version);
             }
@@ -268,7 +268,7 @@ fn target(object: ObjectIdentifier) -> Result<ops::DeleteTarget, WireError> {
     })
 }
 
-/// Seconds since 1970 of a date that s3s parsed.
+/// Converts a date that s3s parsed to ms since 1970, rounded down to whole seconds.
 fn milliseconds(time: &Timestamp) -> Result<u64, WireError> {
     let mut text = Vec::new();
     let written = time.format(TimestampFormat::HttpDate, &mut text).is_ok();

@@ -1,4 +1,5 @@
-//! The list of parts in CompleteMultipartUpload. s3s's type does not have the checksums of newer algorithms.
+//! Parses the part list of CompleteMultipartUpload, because s3s's type lacks the newer checksum
+//! algorithms.
 
 use bytes::Bytes;
 use s3s::dto::ETag;
@@ -8,7 +9,7 @@ use super::request_xml::{self, Element};
 use crate::object::checksum::{Algorithm, ChecksumError};
 use crate::object::complete_plan::ListedPart;
 
-/// What s3s gets in place of the list.
+/// The placeholder that s3s receives instead of the list.
 pub fn stand_in(list: Bytes) -> Bytes {
     if list.is_empty() {
         list
@@ -34,10 +35,10 @@ fn part(listed: &Element<'_>) -> Result<ListedPart, WireError> {
             "PartNumber" => number.replace(value).is_some(),
             "ETag" => etag.replace(value).is_some(),
             name => {
-                // A checksum that is not known could not be verified.
+                // An unknown checksum could not be verified.
                 let algorithm = name.strip_prefix("Checksum").and_then(Algorithm::by_name);
                 let algorithm = algorithm.ok_or_else(WireError::malformed_xml)?;
-                // One, because the upload has one algorithm.
+                // Only one is allowed, because the upload has one algorithm.
                 if checksum.replace((algorithm, value.to_owned())).is_some() {
                     return Err(ChecksumError::Several.into());
                 }
@@ -52,9 +53,9 @@ fn part(listed: &Element<'_>) -> Result<ListedPart, WireError> {
         return Err(WireError::malformed_xml());
     };
     Ok(ListedPart {
-        // Numbers that no part can have get the same error as 0.
+        // Invalid part numbers get the same error as 0.
         number: number.parse().unwrap_or(0),
-        // A proxy may have made it a weak one.
+        // A proxy may have turned it into a weak ETag.
         etag: ETag::parse_http_header(etag.as_bytes())
             .map_or_else(|_| etag.to_owned(), ETag::into_value),
         checksum,
@@ -74,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_may_have_the_checksum_of_any_algorithm() {
+    fn part_may_have_a_checksum_of_any_algorithm() {
         for algorithm in Algorithm::ALL {
             let name = format!("Checksum{}", algorithm.name());
             let part = format!("<PartNumber>3</PartNumber><ETag>\"e\"</ETag><{name}>sum</{name}>");
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_says_too_little_or_too_much_is_refused() {
+    fn part_with_missing_or_extra_elements_is_rejected() {
         let whole = "<PartNumber>1</PartNumber><ETag>e</ETag>";
         assert!(list(whole).is_ok());
         for (part, code) in [

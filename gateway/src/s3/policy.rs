@@ -1,4 +1,4 @@
-//! Who may use a bucket besides its owner: its policy, and its block of public access.
+//! Access for callers other than the owner: the bucket policy and the public access block.
 
 use s3s::S3Response;
 use s3s::dto::*;
@@ -11,7 +11,7 @@ use super::xml::Document;
 use crate::object::public_access::PublicAccessBlock;
 use crate::ops::{self, Missing, OpContext, OpError};
 
-/// That there is no policy is told with the bucket's name.
+/// Adds the bucket name to the error for a missing policy.
 fn of_bucket(error: OpError, name: &str) -> WireError {
     let is_missing = matches!(error, OpError::NotConfigured(Missing::Policy));
     let error = WireError::from(error);
@@ -48,7 +48,7 @@ pub async fn get_bucket_policy_status(
     Ok(S3Response::new(GetBucketPolicyStatusOutput::default()))
 }
 
-/// From the document itself: a policy is kept as it was written.
+/// Uses the raw body, because a policy is stored exactly as it was written.
 pub async fn put_bucket_policy(
     ctx: &OpContext,
     call: &Call,

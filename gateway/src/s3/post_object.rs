@@ -2,13 +2,13 @@
 //!
 //! ```text
 //!   fields -> verify the policy's signature, check the fields against it -> the headers of a PUT
-//!   file   -> the PUT's body, streamed, with the policy's limits of length
-//!   answer <- 204, 200, 201 with XML, or 303 to the form's URL
+//!   file   -> the PUT's body, streamed, with the policy's length limits
+//!   reply  <- 204, 200, 201 with XML, or 303 to the form's URL
 //! ```
 //! Always true:
-//! * the file is not read before the policy allowed the fields;
-//! * a form without credentials is an anonymous PUT. Browsers send forms to any site without a preflight request, so one with an `Origin`
-//!   also needs a CORS rule.
+//! * the file is not read until the policy has allowed the fields;
+//! * a form without credentials is an anonymous PUT. Browsers send forms to any site without a
+//!   preflight request, so one with an `Origin` also needs a CORS rule.
 
 use std::sync::Arc;
 
@@ -68,7 +68,7 @@ pub fn is_form_upload(parts: &Parts) -> bool {
             .is_some_and(|start| start.eq_ignore_ascii_case(FORM))
 }
 
-/// The kind of answer that the form asks for.
+/// The kind of response that the form requests.
 pub struct FormReply {
     bucket: String,
     key: String,
@@ -128,7 +128,7 @@ pub async fn admit(
             return Err(WireError::bad("InvalidArgument", message).detail("ArgumentName", "key"));
         }
     };
-    // A field `bucket` must name the URL's bucket.
+    // A `bucket` field must match the bucket in the URL.
     let mut judged = said.fields.clone();
     judged.retain(|(name, _)| name != "bucket");
     judged.push(("bucket".to_owned(), bucket.clone()));
@@ -140,7 +140,7 @@ pub async fn admit(
 
     let mut headers = said.headers()?;
     header_rules::check_supported(&headers)?;
-    // What policies may ask about the page and the browser.
+    // Policy conditions may refer to the page and the browser.
     for name in [REFERER, USER_AGENT] {
         if let Some(value) = parts.headers.get(&name) {
             headers.insert(name, value.clone());
@@ -220,7 +220,7 @@ fn bucket_of(parts: &Parts, hosts: &Hosts) -> Result<String, WireError> {
         return Err(WireError::new(
             "MethodNotAllowed",
             StatusCode::METHOD_NOT_ALLOWED,
-            "The specified method is not allowed against this resource. A form is posted to a bucket.",
+            "The specified method is not allowed against this resource. A form must be posted to a bucket.",
         ));
     }
     Ok(bucket.to_owned())
@@ -240,7 +240,7 @@ impl Fields {
         found.map(|(_, value)| value.as_str())
     }
 
-    /// How it claims to be signed. `None`: it has no credentials at all.
+    /// The signature that the form claims to have. `None` if it has no credentials.
     fn signature(&self) -> Option<Signature> {
         let has = |name: &&str| self.get(name).is_some();
         let version = if ["awsaccesskeyid", "signature"].iter().any(has) {
@@ -266,7 +266,8 @@ impl Fields {
         })
     }
 
-    /// Replaces `${filename}` by the file's name, without directories. Done before the policy is checked.
+    /// Replaces `${filename}` with the file's name, without directories. This happens before the
+    /// policy is checked.
     fn bind_filename(&mut self) {
         let name = self.filename.rsplit(['/', '\\']).next().unwrap_or_default();
         for (field, value) in &mut self.fields {
@@ -276,7 +277,7 @@ impl Fields {
         }
     }
 
-    /// A repeated field is refused: two parsers could use different values.
+    /// Rejects a repeated field, because two parsers could use different values.
     fn check_single(&self) -> Result<(), WireError> {
         let mut names: Vec<&str> = self.fields.iter().map(|(name, _)| name.as_str()).collect();
         names.sort_unstable();
@@ -315,7 +316,7 @@ impl Fields {
             let odd = || {
                 WireError::bad(
                     "InvalidArgument",
-                    format!("The form's field {name} cannot be a header."),
+                    format!("The form's field {name} is not a valid header."),
                 )
                 .detail("ArgumentName", name)
             };
@@ -363,7 +364,7 @@ impl FormReply {
         who.of_form(&self.bucket, &self.key);
     }
 
-    /// Turns the answer to the PUT into the one that the form asks for.
+    /// Converts the PUT response into the one that the form requests.
     pub fn render(&self, response: Response<ReplyBody>, scheme: &str) -> Response<ReplyBody> {
         if !response.status().is_success() {
             return response;

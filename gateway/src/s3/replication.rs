@@ -80,7 +80,7 @@ fn read(asked: ReplicationRule) -> Result<Rule, WireError> {
     refuse_unsupported(&asked)?;
     let Some(filter) = asked.filter else {
         return Err(WireError::unsupported(
-            "replication rules without a Filter: write <Filter><Prefix>…</Prefix></Filter>, <Priority> and <DeleteMarkerReplication>",
+            "replication rules without a Filter: use <Filter><Prefix>…</Prefix></Filter>, <Priority> and <DeleteMarkerReplication>",
         ));
     };
     let pair = |tag: Tag| Some((tag.key?, tag.value?));
@@ -117,7 +117,7 @@ fn read(asked: ReplicationRule) -> Result<Rule, WireError> {
     })
 }
 
-/// What is not done is refused by its name, unless the rule turns it off.
+/// Rejects unsupported features with an error that names them, unless the rule disables them.
 fn refuse_unsupported(asked: &ReplicationRule) -> Result<(), WireError> {
     let to = &asked.destination;
     let selection = asked.source_selection_criteria.as_ref();
@@ -128,15 +128,15 @@ fn refuse_unsupported(asked: &ReplicationRule) -> Result<(), WireError> {
     for (is_asked, what) in [
         (
             to.account.is_some() || to.access_control_translation.is_some(),
-            "Account and AccessControlTranslation in replication rules: the keys of the site decide who owns the copies",
+            "Account and AccessControlTranslation in replication rules: the site's credentials determine who owns the replicas",
         ),
         (
             to.encryption_configuration.is_some(),
-            "EncryptionConfiguration in replication rules: the default encryption of the other bucket applies",
+            "EncryptionConfiguration in replication rules: the destination bucket's default encryption applies",
         ),
         (
             metrics.is_some_and(|metrics| metrics.status.as_str() == ENABLED),
-            "Metrics in replication rules: minikv_replication_lag_seconds is always there",
+            "Metrics in replication rules: minikv_replication_lag_seconds is always available",
         ),
         (
             time.is_some_and(|time| time.status.as_str() == ENABLED),
@@ -144,11 +144,11 @@ fn refuse_unsupported(asked: &ReplicationRule) -> Result<(), WireError> {
         ),
         (
             encrypted.is_some(),
-            "SseKmsEncryptedObjects in replication rules: encrypted objects are always replicated, but for those with a client's key",
+            "SseKmsEncryptedObjects in replication rules: encrypted objects are always replicated, except those with a customer-provided key",
         ),
         (
             replicas.is_some_and(|replicas| replicas.status.as_str() == ENABLED),
-            "ReplicaModifications in replication rules: replication goes one way",
+            "ReplicaModifications in replication rules: replication is one-way",
         ),
     ] {
         if is_asked {

@@ -1,7 +1,7 @@
-//! The body of an answer.
+//! Response bodies.
 //!
-//! Always true: a stream that fails ends with an error, which makes hyper reset the connection, so that a client does not
-//! mistake a part for the whole.
+//! Always true: a stream that fails ends with an error, which makes hyper reset the connection, so
+//! a client cannot mistake a partial body for a complete one.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -30,7 +30,7 @@ impl ReplyBody {
         ReplyBody(Kind::Bytes(Bytes::new()))
     }
 
-    /// The body of an answer that s3s wrote.
+    /// The body of a response that s3s wrote.
     pub fn wire(body: s3s::Body) -> ReplyBody {
         match body.bytes() {
             Some(bytes) => ReplyBody(Kind::Bytes(bytes)),
@@ -85,13 +85,13 @@ impl Body for ReplyBody {
                     *left = rest;
                     Ok(Frame::data(bytes))
                 }
-                None => Err("the content is longer than its record says".into()),
+                None => Err("the content is longer than its recorded size".into()),
             },
             Some(Err(error)) => {
-                tracing::error!(%error, left, "an answer broke off");
+                tracing::error!(%error, left, "a response was aborted because reading its content failed");
                 Err(error.into())
             }
-            None => Err("the content is shorter than its record says".into()),
+            None => Err("the content is shorter than its recorded size".into()),
         }))
     }
 
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_whole_or_breaks_off() {
+    fn response_is_complete_or_ends_with_an_error() {
         let piece = || Ok(Bytes::from_static(b"cd"));
         assert_eq!(stream(vec![piece()], 4).unwrap(), "abcd");
         assert!(stream(vec![piece()], 5).is_err());

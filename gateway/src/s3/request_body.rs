@@ -1,9 +1,9 @@
-//! The body of a request, without its framing.
+//! Request bodies, with their framing removed.
 //!
 //! Always true:
-//! * it gives exactly the declared number of bytes, or ends with an error;
-//! * if it was not read to its end, the rest goes back to `service`, which reads and drops some of it: a client that is
-//!   still sending would otherwise get a reset instead of the error.
+//! * a body yields exactly the declared number of bytes, or ends with an error;
+//! * an unread remainder is returned to `service`, which drains some of it. Otherwise a client that
+//!   is still sending would get a reset instead of the error.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::aws_chunked::Decoder;
 use crate::store::payload::{PayloadError, Source};
 
 pub type StdError = Box<dyn std::error::Error + Send + Sync>;
-/// The body as the listener gives it.
+/// The body as received from the listener.
 pub type ClientBody = UnsyncBoxBody<Bytes, StdError>;
 
 /// Holds a body that was not read to its end.
@@ -27,17 +27,17 @@ pub type ClientBody = UnsyncBoxBody<Bytes, StdError>;
 pub struct Leftover(Arc<Mutex<Option<(ClientBody, bool)>>>);
 
 impl Leftover {
-    /// With a body that was not read yet.
+    /// Holds a body that has not been read yet.
     pub fn holding(body: Option<ClientBody>) -> Leftover {
         Leftover(Arc::new(Mutex::new(body.map(|body| (body, false)))))
     }
 
-    /// Takes the body, to read it.
+    /// Takes the body for reading.
     pub fn take_body(&self) -> Option<ClientBody> {
         self.take().map(|(body, _)| body)
     }
 
-    /// Gives back a body that was read in part.
+    /// Returns a partially read body.
     pub fn give_back(&self, body: ClientBody) {
         *self.0.lock() = Some((body, true));
     }
@@ -51,7 +51,7 @@ impl Leftover {
 /// The body, as `ops` reads it.
 pub struct RequestBody {
     inner: Option<ClientBody>,
-    /// Declared bytes that did not arrive yet. With framing the decoder counts.
+    /// Declared bytes that have not arrived yet. With framing, the decoder tracks this instead.
     left: Option<u64>,
     decoder: Option<Decoder>,
     /// Received bytes that are not decoded yet.
@@ -124,7 +124,7 @@ impl RequestBody {
     }
 }
 
-/// Tells a timeout apart from a broken connection.
+/// Distinguishes a timeout from a broken connection.
 pub(super) fn broken(error: StdError) -> PayloadError {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(&*error);
     while let Some(error) = cause {
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn the_declared_length_is_kept_to_the_byte() {
+    fn declared_length_is_enforced_exactly() {
         assert_eq!(
             collect(&[b"ab", b"", b"c"], Some(3)).unwrap().unwrap(),
             "abc"
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_read_is_given_back() {
+    fn unread_body_is_returned() {
         let (unread, leftover) = body(&[b"ab"], Some(2));
         drop(unread);
         assert!(!leftover.take().unwrap().1, "not started");
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_cut_for_slowness_is_told_so() {
+    fn slow_client_gets_a_timeout_error() {
         let slow: StdError = Box::new(std::io::Error::new(std::io::ErrorKind::TimedOut, "slow"));
         assert!(matches!(broken(slow), PayloadError::TimedOut));
         assert!(matches!(broken("gone".into()), PayloadError::Broken(_)));

@@ -1,6 +1,7 @@
-//! The id of a request in answers and logs.
+//! Request IDs for responses and logs.
 //!
-//! Always true: a process repeats no id for 2^64 requests, and each process starts at a random one.
+//! Always true: a process does not repeat an ID within 2^64 requests, and each process starts at a
+//! random one.
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -11,7 +12,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use minikv_core::env::random;
 use minikv_core::steps;
 
-/// `x-amz-request-id`: 16 upper-case hex digits.
+/// `x-amz-request-id`: 16 uppercase hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RequestId(u64);
 
@@ -28,20 +29,21 @@ impl RequestId {
         let number = COUNTER
             .fetch_add(1, Ordering::Relaxed)
             .wrapping_add(start().0);
-        // The finaliser of splitmix64. It is a bijection, so ids stay distinct.
+        // The splitmix64 finalizer. It is a bijection, so IDs stay distinct.
         let mixed = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         RequestId(mixed ^ (mixed >> 31))
     }
 
-    /// The id of the request that is handled now. Whoever has it can ask what became of the request.
+    /// Assigns an ID to the current request. The ID can later be used to look up what happened to
+    /// the request.
     pub fn of_request() -> RequestId {
         let id = RequestId::next();
         steps::number(id.0);
         id
     }
 
-    /// `x-amz-id-2`: with an id of the process.
+    /// `x-amz-id-2`, which also identifies the process.
     pub fn host_id(self) -> String {
         let mut bytes = [0; 24];
         bytes[..8].copy_from_slice(&start().1.to_be_bytes());

@@ -1,9 +1,12 @@
-//! The table of operations, and the query parameters that each may have.
+//! The table of operations and the query parameters that each accepts.
 //!
-//! s3s finds the operation but ignores unknown parameters. Always true:
-//! * an operation that is not in the table is refused by name before its body is read;
-//! * a sub-resource that does not belong to the operation is refused: `DELETE /b/k?acl` does not delete the object, and
-//!   `PUT /b/k?uploadId=…` without a part number does not overwrite it.
+//! s3s identifies the operation but ignores unknown parameters.
+//!
+//! Always true:
+//! * an operation that is not in the table is rejected, with an error that names it, before its
+//!   body is read;
+//! * a sub-resource that does not belong to the operation is rejected: `DELETE /b/k?acl` does not
+//!   delete the object, and `PUT /b/k?uploadId=…` without a part number does not overwrite it.
 
 use http::StatusCode;
 use http::header::ALLOW;
@@ -11,15 +14,15 @@ use http::header::ALLOW;
 use super::error::WireError;
 use crate::auth::action::Action;
 
-/// An operation that minikv has.
+/// An operation that minikv supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Route {
     /// The name in S3 and in metrics.
     pub name: &'static str,
-    /// What its caller must be allowed to do to the bucket or the key that it names. Options may need more, and a named version
-    /// has an action of its own.
+    /// The permission required on the bucket or key. Options may require more, and a specific
+    /// version has its own action.
     pub action: Action,
-    /// Query parameters that it may have.
+    /// The query parameters that it accepts.
     takes: &'static [&'static str],
 }
 
@@ -362,7 +365,8 @@ const fn resource(
     }
 }
 
-/// Sub-resources of which s3s knows all operations. If it finds none, S3 has no such method.
+/// Sub-resources for which s3s knows every operation. If it finds none, S3 does not support that
+/// method.
 const RESOURCES: [Resource; 32] = [
     resource("accelerate", &["GET", "PUT"], &[]),
     resource("acl", &["GET", "PUT"], &["GET", "PUT"]),
@@ -406,8 +410,8 @@ fn find_resource(name: &str) -> Option<&'static Resource> {
     RESOURCES.iter().find(|resource| resource.name == name)
 }
 
-/// Query parameters that select another operation, in S3 or in similar stores, and the name of that operation if s3s does
-/// not find it.
+/// Query parameters that select another operation, in S3 or in similar stores, with the operation's
+/// name for cases where s3s does not identify it.
 const OTHERS: [(&str, &[(&str, &str)]); 20] = [
     (
         "abac",
@@ -530,7 +534,8 @@ pub fn with_methods(
         .header(ALLOW, methods.join(", "))
 }
 
-/// Query parameters that select a part of a resource. On a wrong operation they are a bad request, not a missing feature.
+/// Query parameters that select a part of a resource. On the wrong operation they are a bad
+/// request, not a missing feature.
 const SELECTORS: [&str; 3] = ["uploadId", "partNumber", "versionId"];
 
 /// Every parameter that selects an operation, or a part of a resource.
@@ -541,7 +546,8 @@ pub fn selecting() -> impl Iterator<Item = &'static str> {
     resources.chain(others).chain(SELECTORS)
 }
 
-/// The route of an operation. Refuses operations that minikv does not have, and parameters that do not belong to it.
+/// Returns the route of an operation. Rejects unsupported operations, and parameters that do not
+/// belong to the operation.
 pub fn admit(operation: &str, query: &[(String, String)]) -> Result<Route, WireError> {
     let route = ROUTES.iter().find(|route| route.name == operation);
     let Some(route) = route else {
@@ -599,7 +605,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_done_is_refused_by_name() {
+    fn unsupported_operation_is_rejected_and_named() {
         for operation in [
             "PutBucketWebsite",
             "PostObject",
@@ -613,7 +619,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sub_resource_never_falls_through_to_another_operation() {
+    fn sub_resource_never_falls_through_to_another_operation() {
         for (operation, name) in [
             ("PutObject", "renameObject"),
             ("PutObject", "append"),
@@ -658,7 +664,7 @@ mod tests {
     }
 
     #[test]
-    fn what_belongs_together_is_admitted() {
+    fn operation_with_its_own_parameters_is_admitted() {
         for (operation, names) in [
             (
                 "GetObject",
@@ -673,7 +679,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tables_are_sorted_and_single() {
+    fn tables_are_sorted_and_have_no_duplicates() {
         assert!(ROUTES.windows(2).all(|pair| pair[0].name < pair[1].name));
         assert!(RESOURCES.windows(2).all(|pair| pair[0].name < pair[1].name));
         assert!(OTHERS.windows(2).all(|pair| pair[0].0 < pair[1].0));

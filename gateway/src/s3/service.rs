@@ -1,4 +1,4 @@
-//! The S3 port as a service. Every request gets an answer.
+//! The S3 port as a service. Every request gets a response.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -41,26 +41,27 @@ use crate::object::name::{KV_BUCKET, check_bucket_name};
 use crate::object::origin::Address;
 use crate::ops::{OpContext, OpError};
 
-/// The message of s3s if it finds no operation.
+/// The message that s3s returns if it finds no operation.
 const NO_OPERATION: &str = "Unknown operation";
-/// Bytes of a refused body to read and drop, so that the client gets the error instead of a reset.
+/// How many bytes of a rejected body to drain, so that the client gets the error instead of a
+/// reset.
 const DRAIN_BYTES: u64 = 8 << 20;
-/// Longest time to spend on that.
+/// The maximum time to spend draining.
 const DRAIN_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct S3Options {
     /// Domains for virtual-host style, besides `localhost`.
     pub domains: Vec<String>,
-    /// Whether the port uses TLS. URLs in answers depend on it.
+    /// Whether the port uses TLS. URLs in responses depend on it.
     pub https: bool,
     /// Whether SSE-C is allowed: with TLS, and in tests.
     pub customer_keys: bool,
     /// Whether Signature Version 2 is allowed.
     pub signature_v2: bool,
-    /// Pages of these origins may use buckets without CORS rules.
+    /// Origins that may use buckets that have no CORS rules.
     pub cors_origins: Vec<String>,
-    /// Where this server's console is. `None`: it has none.
+    /// The address of this server's console, if it has one.
     pub console: Option<Address>,
 }
 
@@ -147,7 +148,8 @@ impl S3Service {
         } = &*self.inner;
         let now = ctx.now();
         let page = cors::PageRequest::of(&parts);
-        // What is rare is boxed: it would make the future of every request longer, and each is moved once.
+        // Rare paths are boxed. Otherwise they would enlarge every request's future, which is moved
+        // once per request.
         let (mut response, operation) = if parts.method == Method::OPTIONS {
             let answer = Box::pin(cors::preflight(ctx, cors_rules, hosts, &parts, id)).await;
             let answer = answer.unwrap_or_else(|error| asked.refuse(hosts, error));
@@ -257,7 +259,7 @@ impl S3Service {
             (Some(error), _) => refused(error),
             (None, Err(error)) => {
                 let message = "We encountered an internal error. Please try again.";
-                tracing::error!(%id, ?error, "an answer could not be written");
+                tracing::error!(%id, ?error, "cannot serialize the response");
                 refused(WireError::new(
                     "InternalError",
                     StatusCode::INTERNAL_SERVER_ERROR,
@@ -289,7 +291,7 @@ impl S3Service {
     }
 }
 
-/// What an error answer needs of the request.
+/// The request details that an error response needs.
 struct Asked {
     id: RequestId,
     method: Method,
@@ -316,7 +318,7 @@ impl Asked {
         canonical::query_pairs(self.uri.query().unwrap_or("")).unwrap_or_default()
     }
 
-    /// Which rule the bucket's name breaks. s3s tells only that it breaks one.
+    /// Reports which rule the bucket name violates. s3s reports only that it is invalid.
     fn bucket_error(&self, hosts: &Hosts) -> Option<WireError> {
         let host = self.host.as_ref().and_then(|host| host.to_str().ok());
         let path = canonical::decode(self.uri.path(), false).ok()?;
@@ -349,7 +351,8 @@ impl Asked {
     }
 }
 
-/// Reads and drops some of a refused body. A client that waits for `100 Continue` has sent nothing yet.
+/// Drains some of a rejected body. A client that waits for `100 Continue` has not sent anything
+/// yet.
 async fn drain(leftover: &Leftover, waits: bool) {
     let Some((mut body, started)) = leftover.take() else {
         return;

@@ -45,7 +45,7 @@ pub fn of_xml(tagged: Tagged, xml: &str) -> Result<Tags, WireError> {
     tags_of(tagged, tagging)
 }
 
-/// The tags of a new bucket, from CreateBucket's document: s3s's type does not have them.
+/// The tags of a new bucket, read from the CreateBucket body because s3s's type lacks them.
 pub fn of_new_bucket(xml: &[u8]) -> Result<Tags, WireError> {
     if xml.is_empty() {
         return Ok(Tags::default());

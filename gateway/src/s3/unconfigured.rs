@@ -1,6 +1,8 @@
-//! Settings and states that minikv does not have. The answers are those of S3 for a bucket, or an object, without them.
+//! Settings and states that minikv does not support. The responses match those of S3 for a bucket
+//! or object without them.
 //!
-//! Terraform, mc and backup tools ask for all of them, remove what may be there, and accept only the exact codes.
+//! Terraform, mc and backup tools query all of them, try to remove them, and accept only the exact
+//! error codes.
 
 use http::StatusCode;
 use s3s::S3Response;
@@ -132,7 +134,8 @@ pub async fn get_bucket_request_payment(
     Ok(S3Response::new(GetBucketRequestPaymentOutput::default()))
 }
 
-/// Takes a document that says what every bucket has, as Terraform sends it to remove a setting. Others are refused by name.
+/// Accepts a document that only restates the default, which Terraform sends to remove a setting.
+/// Any other is rejected with an error that names the operation.
 macro_rules! only {
     ($($method:ident: $input:ident -> $output:ident = $name:literal, $is_default:expr;)*) => {
         $(
@@ -158,7 +161,7 @@ only! {
         "PutBucketRequestPayment", |input| input.request_payment_configuration.payer.as_str() == Payer::BUCKET_OWNER;
 }
 
-/// Every object can be read at once.
+/// Always fails, because every object is immediately readable.
 pub async fn restore_object(
     ctx: &OpContext,
     call: &Call,

@@ -23,7 +23,7 @@ use crate::object::listing::Naming;
 use crate::object::record::ContentHeaders;
 use crate::ops::{self, Abort, OpContext, PartLine, UploadLine};
 
-/// Headers that tell when a lifecycle rule aborts the upload.
+/// Adds the headers that report when a lifecycle rule will abort the upload.
 fn tell_abort(out: &mut HeaderMap, abort: Option<&Abort>) {
     if let Some(abort) = abort {
         header(

@@ -1,6 +1,6 @@
 //! Implements s3s's trait: each method calls the function that translates it.
 //!
-//! The route table refuses operations that are missing here, before s3s's default method would.
+//! The route table rejects operations that are missing here before s3s's default method would.
 
 use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result};

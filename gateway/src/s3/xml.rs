@@ -1,5 +1,5 @@
-//! Writes the XML of answers. s3s does not: some clients rely on S3's order of elements, and a page of a listing is written
-//! into one buffer.
+//! Writes response XML. s3s is not used for this, because some clients rely on S3's element order
+//! and listing pages are written into a single buffer.
 //!
 //! Always true: names and values are escaped, so they cannot add elements.
 
@@ -28,7 +28,7 @@ impl Document {
         Document { text, root }
     }
 
-    /// Text of the root itself.
+    /// Adds text directly to the root element.
     pub fn text(&mut self, value: &str) {
         escape(&mut self.text, value);
     }
@@ -38,7 +38,7 @@ impl Document {
         element(&mut self.text, name, value.as_ref());
     }
 
-    /// An element with text, if there is one.
+    /// An element with text, omitted if the value is `None`.
     pub fn maybe(&mut self, name: &str, value: Option<impl AsRef<str>>) {
         if let Some(value) = value {
             self.element(name, value);
@@ -87,7 +87,7 @@ impl Document {
         self.maybe("DisplayName", ctx.keys().name_of(id));
     }
 
-    /// Appends XML that `written` returned.
+    /// Appends XML that `part` returned.
     pub fn again(&mut self, written: &str) {
         self.text.push_str(written);
     }
@@ -102,14 +102,14 @@ impl Document {
         part.text
     }
 
-    /// An element with elements.
+    /// An element with child elements.
     pub fn inside(&mut self, name: &str, fill: impl FnOnce(&mut Document)) {
         open(&mut self.text, name);
         fill(self);
         close(&mut self.text, name);
     }
 
-    /// An element with attributes and elements.
+    /// An element with attributes and child elements.
     pub fn inside_with(&mut self, name: &str, attributes: &str, fill: impl FnOnce(&mut Document)) {
         self.text.push('<');
         self.text.push_str(name);
@@ -161,10 +161,10 @@ pub fn element(xml: &mut String, name: &str, value: &str) {
     close(xml, name);
 }
 
-/// Writes escaped text. Mostly there is nothing to escape.
+/// Writes escaped text. Usually nothing needs escaping.
 fn escape(xml: &mut String, value: &str) {
     let special = |byte: u8| byte < b' ' || matches!(byte, b'&' | b'<' | b'>' | b'"');
-    // Without an early exit the compiler vectorises this loop.
+    // Without an early exit, the compiler vectorizes this loop.
     if !value.bytes().fold(false, |any, byte| any | special(byte)) {
         return xml.push_str(value);
     }
@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_adds_no_element() {
+    fn values_cannot_inject_elements() {
         let mut document = Document::new("Root");
         document.element("A", "</A><B>&\"\r\u{1}");
         document.maybe("None", None::<&str>);

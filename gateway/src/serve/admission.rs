@@ -1,16 +1,18 @@
-//! Limits how many S3 requests are handled at a time.
+//! Limits how many S3 requests are handled concurrently.
 //!
-//! One more request waits 0.1 s for a place and is then answered SlowDown. A longer queue would only hide the overload and
-//! delay every request; without a queue, a short burst would be refused.
+//! A request over the limit waits 0.1 s for a slot and then gets SlowDown. A longer queue would
+//! only hide the overload and delay every request; without a queue, short bursts would be rejected.
 //!
-//! A request that waits for its client lends its place to others. Otherwise a few hundred slow uploads, which may take
-//! hours, would keep everybody else out.
+//! A request that is waiting for its client lends its slot to others. Otherwise a few hundred slow
+//! uploads, which may take hours, would block all other requests.
 //!
 //! Always true:
-//! * a request has its place before the handler sees it, until the last byte of the answer went to the socket or the answer
-//!   was given up;
-//! * no request waits longer than `QUEUE_TIMEOUT` for a place, and at most `limit` requests wait: further ones are refused at once;
-//! * an admitted request is never refused later: when its lent place is taken, it goes on without one.
+//! * a request holds its slot from before the handler sees it until the last byte of the response
+//!   is written to the socket or the response is abandoned;
+//! * no request waits longer than `QUEUE_TIMEOUT` for a slot, and at most `limit` requests wait;
+//!   the rest are rejected immediately;
+//! * an admitted request is never rejected later: if its lent slot has been taken, it continues
+//!   without one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,7 +23,7 @@ use minikv_core::steps::{self, Step};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// For a request that waits for a place.
+/// How long a request may wait for a slot.
 const QUEUE_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
@@ -34,7 +36,7 @@ struct Inner {
     waiting: AtomicUsize,
 }
 
-/// The place of an admitted request. It is free again when all clones are dropped.
+/// The slot of an admitted request. It is released when all clones are dropped.
 #[derive(Clone, Debug)]
 pub struct Place(Arc<Taken>);
 
@@ -102,7 +104,7 @@ impl Place {
         *self.0.permit.lock() = None;
     }
 
-    /// Called when the request goes on. It takes a place if one is free.
+    /// Called when the request resumes. It takes a slot if one is free.
     pub fn resume(&self) {
         let mut permit = self.0.permit.lock();
         if permit.is_none() {
@@ -118,16 +120,16 @@ mod tests {
 
     use super::*;
 
-    /// In a lasting overload the answer comes after 0.1 s; in a short burst the request is served.
+    /// Under sustained overload a request is rejected after 0.1 s. In a short burst it is served.
     #[test]
-    fn overload_is_answered_after_a_tenth_of_a_second_and_a_burst_is_served() {
+    fn overload_is_rejected_after_100_ms_and_a_burst_is_served() {
         sim::run(1, async {
             let admission = Admission::new(2);
             let first = admission.enter().await.unwrap();
             let _second = admission.enter().await.unwrap();
 
             let asked = clock::now();
-            assert!(admission.enter().await.is_none(), "both go on");
+            assert!(admission.enter().await.is_none(), "both slots are still held");
             let waited = asked.elapsed();
             assert!(
                 waited >= QUEUE_TIMEOUT && waited < 2 * QUEUE_TIMEOUT,
@@ -144,7 +146,7 @@ mod tests {
         });
     }
 
-    /// At most as many requests wait as are handled. The others are refused without waiting.
+    /// At most `limit` requests wait. The others are rejected immediately.
     #[test]
     fn flood_does_not_queue() {
         sim::run(1, async {
@@ -161,14 +163,14 @@ mod tests {
             }));
             let waits = refusals.await;
             let at_once = waits.iter().filter(|after| after.is_zero()).count();
-            assert_eq!(at_once, 998, "two waited for a place in vain");
+            assert_eq!(at_once, 998, "two timed out waiting for a slot");
             assert_eq!(admission.0.waiting.load(Ordering::Relaxed), 0);
         });
     }
 
-    /// A thousand slow uploads do not keep quick requests out.
+    /// A thousand slow uploads do not block fast requests.
     #[test]
-    fn waiting_for_slow_clients_takes_no_place() {
+    fn waiting_for_slow_clients_holds_no_slot() {
         sim::run(1, async {
             let admission = Admission::new(2);
             let mut slow = Vec::new();
@@ -178,7 +180,7 @@ mod tests {
                 slow.push(place);
             }
             assert_eq!(admission.in_flight(), 0);
-            // Bytes of all of them arrive: they go on, with a place or without.
+            // Data arrives for all of them, and they continue with or without a slot.
             slow.iter().for_each(Place::resume);
             assert_eq!(admission.in_flight(), 2);
             assert!(admission.enter().await.is_none());

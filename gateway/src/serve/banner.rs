@@ -1,13 +1,14 @@
-//! What a user sees when the server is ready: addresses, and commands to paste.
+//! The startup banner: addresses, and commands to paste.
 //!
-//! Always true: the secret is shown on a terminal only. Logs of services and containers get the command that shows it.
+//! Always true: the secret is shown only on a terminal. Service and container logs get the command
+//! that shows it instead.
 
 use std::path::Path;
 use std::time::Duration;
 
 use crate::config::{Config, Fsync, ListenAddr, Role};
 
-/// What is printed when the server is ready.
+/// The output format of the ready message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ready {
     Text,
@@ -18,7 +19,7 @@ pub enum Ready {
 
 pub struct Banner<'a> {
     pub config: &'a Config,
-    /// With the port that was really bound.
+    /// Includes the port that was actually bound.
     pub s3: &'a str,
     pub http: &'a str,
     /// Addresses of both ports.
@@ -26,13 +27,13 @@ pub struct Banner<'a> {
     /// The CA of `--tls auto`.
     pub ca_cert: Option<&'a Path>,
     pub access_key: &'a str,
-    /// Given for a terminal only.
+    /// Set only when the output is a terminal.
     pub secret_key: Option<&'a str>,
-    /// Id of this node and its address for the others, in a cluster.
+    /// In a cluster, this node's ID and its advertised address.
     pub node: Option<(u64, &'a str)>,
     /// Whether bucket `demo` exists.
     pub demo_bucket: bool,
-    /// From the start of the process to the first answer.
+    /// The time from process start until the server can respond.
     pub took: Duration,
 }
 
@@ -44,7 +45,7 @@ impl Banner<'_> {
         }
     }
 
-    /// It has no data directory in which commands would find addresses and credentials.
+    /// A gateway has no data directory from which commands could read addresses and credentials.
     fn text_of_gateway(&self) -> String {
         format!(
             "\
@@ -52,7 +53,7 @@ minikv {} ready in {} ms
 
   S3     {}   on {}
   HTTP   {}   /readyz /metrics
-  Role   gateway: all data lies on the nodes of the cluster, and nothing here
+  Role   gateway: all data is stored on the cluster's nodes, none here
   Root   {} / the secret of the cluster's nodes
 ",
             env!("CARGO_PKG_VERSION"),
@@ -91,7 +92,8 @@ minikv {} ready in {} ms
             true => "aws s3 cp README.md s3://demo/ && aws s3 ls s3://demo",
             false => "aws s3 ls",
         };
-        // Clients on this machine use the loopback address, and it is not all that was asked for.
+        // The URL shows the loopback address for local clients, so point out that the server
+        // listens on more than that.
         let [s3_on, http_on] = self
             .listening
             .map(|addr| match addr.0.ip().is_unspecified() {
@@ -150,7 +152,7 @@ minikv {} ready in {} ms
         text
     }
 
-    /// The answer with `--json`; never with the secret.
+    /// The output for `--json`. It never includes the secret.
     pub fn json(&self) -> serde_json::Value {
         let mut ready = serde_json::json!({
             "event": "ready",
@@ -170,7 +172,7 @@ minikv {} ready in {} ms
     }
 }
 
-/// Empty for the default directory, which commands find by themselves.
+/// Empty for the default directory, which commands find automatically.
 fn data_dir_flag(data_dir: &Path) -> String {
     if data_dir == Config::default().data_dir {
         String::new()
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn secret_is_shown_to_a_terminal_only() {
+    fn secret_is_shown_only_on_a_terminal() {
         let config = Config::default();
         assert!(
             banner(&config, Some("TOPSECRET"))

@@ -1,10 +1,12 @@
-//! Bodies between the wire and the handlers: a request's body with a timeout, and an answer's body that holds a guard.
+//! Body wrappers between the wire and the handlers: a request body with a timeout, and a response
+//! body that holds a guard.
 //!
 //! Always true:
-//! * `ClientBody` fails with `TimedOut` when the client was slower than the limit for a whole window of waiting. Time in
-//!   which the handler did not ask for bytes is not counted;
-//! * while a request waits for bytes of its client, its place in the admission is lent;
-//! * `Held` drops its guard (a place in the admission, the mark of a running request) when the body was sent or given up.
+//! * `ClientBody` fails with `TimedOut` if the client stays below the minimum rate for a whole
+//!   window of waiting. Time during which the handler is not reading does not count;
+//! * a request lends its admission slot while it waits for data from its client;
+//! * `Held` drops its guard (an admission slot, the marker of a running request) once the body is
+//!   sent or abandoned.
 
 use std::io;
 use std::pin::Pin;
@@ -26,7 +28,7 @@ pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Waiting time over which the rate of an upload is measured. Long enough for TCP to resend lost packets several times.
 const RATE_WINDOW: Duration = Duration::from_secs(30);
-/// A request lends its place after this time without bytes.
+/// A request lends its slot after this long without data.
 const LEND_DELAY: Duration = Duration::from_millis(50);
 
 /// The body of a request. It fails when the client sends it too slowly.
@@ -34,11 +36,11 @@ pub struct ClientBody<B: Body = Incoming> {
     inner: B,
     /// Bytes that must arrive in a window.
     min_bytes: u64,
-    /// Bytes of this window.
+    /// Bytes received in this window.
     window_bytes: u64,
-    /// Since when the handler waits for the next frame.
+    /// When the handler started waiting for the next frame.
     waiting_since: Option<Instant>,
-    /// Waiting time of this window, before `waiting_since`.
+    /// Time spent waiting in this window before `waiting_since`.
     waited: Duration,
     timer: Option<Pin<Box<Sleep>>>,
     place: Option<Place>,
@@ -71,12 +73,12 @@ impl<B: Body> ClientBody<B> {
         self.received.clone()
     }
 
-    /// The place of the request, to be lent while the client is slow.
+    /// Sets the request's slot, which is lent while the client is slow.
     pub fn set_place(&mut self, place: Place) {
         self.place = Some(place);
     }
 
-    /// Lends the place, and says whether the client is too slow.
+    /// Lends the slot, and returns whether the client is too slow.
     fn check_rate(&mut self, since: Instant) -> bool {
         if let (Some(place), false) = (&self.place, self.lent) {
             place.lend();
@@ -231,7 +233,7 @@ mod tests {
     use crate::config::Limits;
     use crate::serve::admission::Admission;
 
-    /// Sends pieces of (pause in seconds, bytes), and then nothing more, not even an end.
+    /// Sends pieces of (pause in seconds, bytes), then hangs without ending the body.
     fn client(
         pieces: impl IntoIterator<Item = (u64, usize)>,
     ) -> impl Body<Data = Bytes, Error = Infallible> + Unpin {
@@ -246,7 +248,7 @@ mod tests {
         StreamBody::new(Box::pin(stream))
     }
 
-    /// The bytes that arrived, and the seconds after which the body was cut.
+    /// Returns the bytes received, and the seconds after which the body timed out.
     async fn received(
         client: impl Body<Data = Bytes, Error = Infallible> + Unpin,
         wanted: usize,
@@ -264,7 +266,7 @@ mod tests {
             let (next, working) = futures::join!(body.frame(), look);
             assert_eq!(
                 working, 0,
-                "a request that waits for its client has lent its place"
+                "a request that waits for its client lends its slot"
             );
             match next.unwrap() {
                 Ok(frame) => came += frame.into_data().unwrap().len(),
@@ -279,9 +281,9 @@ mod tests {
         (came, None)
     }
 
-    /// An upload of hours at 1 KiB/s, with pauses, is received whole.
+    /// An upload that takes hours at 1 KiB/s, with pauses, is received completely.
     #[test]
-    fn slow_upload_is_not_cut_while_bytes_come() {
+    fn slow_upload_continues_while_data_arrives() {
         sim::run(1, async {
             let wanted = 10 << 20;
             let pieces = (0..wanted / 1024).map(|n| (if n % 100 == 99 { 20 } else { 1 }, 1024));
@@ -289,9 +291,9 @@ mod tests {
         });
     }
 
-    /// A silent client is cut after 30 s, and so is one that sends a byte now and then.
+    /// A silent client times out after 30 s, as does one that sends only an occasional byte.
     #[test]
-    fn dead_client_is_cut() {
+    fn dead_client_times_out() {
         sim::run(1, async {
             let (came, after) = received(client([(1, 1024), (1, 5000)]), 1 << 20).await;
             assert_eq!((came, after), (6024, Some(30)));

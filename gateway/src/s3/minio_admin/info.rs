@@ -1,4 +1,4 @@
-//! `mc admin info`: the servers, and what they store.
+//! `mc admin info`: the servers and their usage.
 
 use bytes::Bytes;
 use http::Method;
@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 use super::Answer;
 use super::port::{Admin, Path, Refusal};
 
-/// `endpoint`: where the client reaches this server.
+/// `endpoint` is the address at which the client reaches this server.
 pub async fn info(admin: &Admin, endpoint: &str, region: &str) -> Result<Answer, Refusal> {
     let get = |name| {
         let path = Path::of(&[name]);
         async move { admin.ask(Method::GET, &path, Bytes::new()).await }
     };
     let status = get("status").await?;
-    // Both are refused to some who may see the status, and a server that is alone has no cluster.
+    // Some callers may see the status but not these two, and a standalone server has no cluster.
     let cluster = get("cluster").await.unwrap_or_default();
     let usage = get("usage").await.unwrap_or_default();
     Ok(Answer::Json(
@@ -73,7 +73,7 @@ fn described(
         "region": region,
         "deploymentID": status["node"],
         "buckets": { "count": buckets },
-        // As quotas count them: all versions.
+        // Counts all versions, as quotas do.
         "objects": { "count": sum(tenants(), "objects") },
         "usage": { "size": sum(tenants(), "bytes") },
         "backend": { "backendType": "FS" },
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn info_has_every_server_and_the_sums() {
+    fn info_lists_every_server_and_the_totals() {
         let status = json!({
             "version": "0.1.0", "ready": true, "uptime_seconds": 7, "disk": { "capacity_bytes": 10, "free_bytes": 4 },
         });
@@ -115,7 +115,7 @@ mod tests {
         let counts = ["buckets", "objects"].map(|name| info[name]["count"].as_u64());
         assert_eq!(counts, [Some(2), Some(7)]);
         assert_eq!(info["usage"]["size"], 6);
-        // Whoever may see the status only.
+        // A caller that may see only the status.
         let info = described(&status, &Value::Null, &Value::Null, "a:9000", "us-east-1");
         assert_eq!(info["buckets"]["count"], 0);
     }

@@ -1,14 +1,15 @@
-//! `mc admin` and `mc quota`: the part of MinIO's admin API that minikv has something for.
+//! `mc admin` and `mc quota`: the subset of MinIO's admin API that minikv supports.
 //!
 //! ```text
 //!   PUT /minio/admin/v3/add-user?accessKey=alice      signed for S3, the body encrypted with the caller's secret
-//!     -> POST /admin/v1/users {"name": "alice"}       on the HTTP port of this server, signed in the caller's name
-//!     <- what MinIO would answer, encrypted where MinIO does so
+//!     -> POST /admin/v1/users {"name": "alice"}       on the HTTP port of this server, signed as the caller
+//!     <- the response that MinIO would send, encrypted where MinIO encrypts it
 //! ```
 //! Always true:
-//! * a call does nothing but requests to `/admin/v1/`, so nobody may do more here than there, and the audit trail is the same;
-//! * only this machine gets in, unless `minio-admin` is set;
-//! * every other call is refused by name, with what does its work here.
+//! * a call only makes requests to `/admin/v1/`, so it grants no additional permissions and
+//!   produces the same audit trail;
+//! * only clients on this machine are accepted, unless `minio-admin` is set;
+//! * any other call is rejected with an error that names the minikv equivalent.
 
 mod access_keys;
 mod info;
@@ -94,7 +95,7 @@ fn find(method: &Method, name: &str) -> Option<Call> {
     })
 }
 
-/// What is answered to a call that was done.
+/// The response to a successful call.
 enum Answer {
     Nothing(StatusCode),
     Json(String),
@@ -119,7 +120,7 @@ impl Asked {
 
     fn need(&self, name: &str) -> Result<&str, Refusal> {
         match self.get(name) {
-            "" => Err(Refusal::invalid(format!("the query has no {name}"))),
+            "" => Err(Refusal::invalid(format!("the query parameter {name} is missing"))),
             value => Ok(value),
         }
     }
@@ -144,11 +145,12 @@ fn read<T: DeserializeOwned>(text: &[u8]) -> Result<T, Refusal> {
     serde_json::from_value(Value::Object(fields)).map_err(|_| invalid("a field has the wrong type"))
 }
 
-/// An answer that the HTTP port has put into the audit trail already.
+/// Marks a response that the HTTP port has already recorded in the audit trail.
 #[derive(Clone, Copy, Debug)]
 pub struct Recorded;
 
-/// What is called, without the version. Buckets cannot be called `minio`, but a bucket in the host name may have such a key.
+/// Returns the name of the admin call, without the API version. No bucket can be named `minio`, but
+/// a virtual-hosted bucket may have a key with this path.
 pub fn call<'a>(parts: &'a Parts, hosts: &Hosts) -> Option<&'a str> {
     let path = parts.uri.path();
     let rest = ["/minio/admin", "/minio/kms"]
@@ -205,7 +207,7 @@ pub async fn answer(
     response
 }
 
-/// In JSON, which all versions of MinIO's tools read.
+/// Formats an error as JSON, which all versions of MinIO's tools can read.
 fn refused(refusal: Refusal, parts: &Parts, id: RequestId) -> Vec<u8> {
     let body = json!({
         "Code": refusal.code,
@@ -217,7 +219,7 @@ fn refused(refusal: Refusal, parts: &Parts, id: RequestId) -> Vec<u8> {
     body.to_string().into()
 }
 
-/// Status, content type and body of the answer.
+/// Returns the status, content type and body of the response.
 async fn done(
     call: Call,
     name: &str,
@@ -232,8 +234,7 @@ async fn done(
             StatusCode::FORBIDDEN,
             "AccessDenied",
             format!(
-                "MinIO's admin API is open to the server's own machine only, and not through a proxy. Start the server with minio-admin = \
-                 true to open it to others. Instead: {instead}"
+                "MinIO's admin API accepts only direct connections from the server's own machine, not through a proxy. Start the server with minio-admin = true to open it to others. Instead: {instead}"
             ),
         )
     })?;
@@ -259,7 +260,7 @@ async fn done(
         key: key.clone(),
         headers,
         now: ctx.now(),
-        tenant: own.ok_or_else(|| unavailable("the caller's tenant is gone"))?,
+        tenant: own.ok_or_else(|| unavailable("the caller's tenant no longer exists"))?,
     };
     Ok(match run(call, &admin, &asked, body, parts, ctx).await? {
         Answer::Nothing(status) => (status, "", Vec::new()),
@@ -287,7 +288,8 @@ async fn run(
     parts: &Parts,
     ctx: &OpContext,
 ) -> Result<Answer, Refusal> {
-    // Opening a body takes 64 MiB and a core for a while. Whoever may not do this is refused before.
+    // Decrypting a body takes 64 MiB and significant CPU time, so reject unauthorized callers
+    // first.
     let opened = async |what: &str| {
         let path = admin.path(&[what]);
         admin.ask(Method::GET, &path, Bytes::new()).await?;

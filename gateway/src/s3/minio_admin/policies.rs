@@ -1,6 +1,7 @@
 //! `mc admin policy`.
 //!
-//! A policy that mc makes is for all tenants if its maker may manage all, as with `minikv policy put`.
+//! As with `minikv policy put`, a policy created by mc applies to all tenants if its creator may
+//! manage all tenants.
 
 use bytes::Bytes;
 use http::{Method, StatusCode};
@@ -15,7 +16,7 @@ use crate::tenancy::identity::list::{PolicyDocument, PolicyLine};
 
 const NO_SUCH_POLICY: &str = "XMinioAdminNoSuchPolicy";
 
-/// MinIO's tools take this for a success.
+/// MinIO's tools treat this code as success.
 const NOTHING_TO_DO: &str = "XMinioAdminPolicyChangeAlreadyApplied";
 
 #[derive(Default, Deserialize)]
@@ -32,12 +33,13 @@ fn no_groups() -> Refusal {
     )
 }
 
-/// Those that users of the caller's tenant can have.
+/// The policies available to users of the caller's tenant.
 async fn all(admin: &Admin) -> Result<Vec<PolicyLine>, Refusal> {
     admin.list(&admin.path(&["policies"]), "policies").await
 }
 
-/// Where a policy stands: in the tenant, or where new ones go.
+/// The path of a policy: in the tenant if it is defined there, otherwise the default location for
+/// new policies.
 fn place(admin: &Admin, all: &[PolicyLine], name: &str) -> Path {
     let path = Path::of(&["policies", name]);
     let is_of_tenant = |policy: &PolicyLine| policy.name == name && policy.tenant.is_some();
@@ -61,7 +63,7 @@ async fn text(admin: &Admin, name: &str) -> Result<String, Refusal> {
     })
 }
 
-/// By name, each with its text.
+/// Lists the policy documents, keyed by name.
 pub async fn list(admin: &Admin) -> Result<Answer, Refusal> {
     let mut listed = String::new();
     for policy in all(admin).await? {
@@ -81,7 +83,7 @@ pub async fn info(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
     }))
 }
 
-/// `dialect`: of a new policy. An existing one keeps its own.
+/// `dialect` applies to a new policy. An existing one keeps its own.
 pub async fn put(
     admin: &Admin,
     name: &str,
@@ -104,7 +106,8 @@ pub async fn remove(admin: &Admin, name: &str) -> Result<Answer, Refusal> {
     Ok(Answer::Nothing(StatusCode::OK))
 }
 
-/// Attaches or detaches policies of a user that is there. If one is refused, the message says which were changed before.
+/// Attaches or detaches policies of an existing user. If one fails, the message lists those that
+/// were already changed.
 async fn change(admin: &Admin, user: &str, policies: &[&str], what: &str) -> Result<(), Refusal> {
     for (at, policy) in policies.iter().enumerate() {
         let path = admin.path(&["policies", policy, what]).and("user", user);
@@ -115,7 +118,7 @@ async fn change(admin: &Admin, user: &str, policies: &[&str], what: &str) -> Res
                 let before = policies[..at].join(", ");
                 refusal
                     .message
-                    .push_str(&format!(" (done before: {what} {before})"));
+                    .push_str(&format!(" (already done: {what} {before})"));
             }
             refusal
         })?;
@@ -134,7 +137,7 @@ pub async fn associate(admin: &Admin, text: &[u8], attach: bool) -> Result<Answe
     let changed: Vec<&str> = changed.map(String::as_str).collect();
     if changed.is_empty() {
         let words = format!(
-            "nothing is to be done: user {} has them so already",
+            "nothing to do: this policy change is already in effect for user {}",
             wanted.user
         );
         return Err(Refusal::new(StatusCode::BAD_REQUEST, NOTHING_TO_DO, words));
@@ -148,7 +151,8 @@ pub async fn associate(admin: &Admin, text: &[u8], attach: bool) -> Result<Answe
     Ok(Answer::Sealed(json!({ field: changed, "updatedAt": now })))
 }
 
-/// Gives a user exactly these policies. New ones come first: what holds the user back must not be missing in between.
+/// Gives a user exactly these policies. New ones are attached first, so that no restriction is
+/// missing in between.
 pub async fn replace(admin: &Admin, user: &str, policies: &[&str]) -> Result<(), Refusal> {
     let has = users::find(admin, user).await?.policies;
     let has: Vec<&str> = has.iter().map(String::as_str).collect();
@@ -158,7 +162,7 @@ pub async fn replace(admin: &Admin, user: &str, policies: &[&str]) -> Result<(),
     change(admin, user, &old.collect::<Vec<_>>(), "detach").await
 }
 
-/// `mc admin policy set`, which clients had until 2023.
+/// `mc admin policy set`, which clients used until 2023.
 pub async fn set(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
     if asked.get("isGroup") == "true" {
         return Err(no_groups());

@@ -1,6 +1,7 @@
-//! Requests to `/admin/v1/` of this server, in the name of a caller.
+//! Makes requests to this server's `/admin/v1/` on behalf of a caller.
 //!
-//! Always true: each is signed with the caller's own key, so the HTTP port decides and records as it does for `minikv` commands.
+//! Always true: each request is signed with the caller's own key, so the HTTP port authorizes and
+//! audits it like a `minikv` command.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -21,23 +22,23 @@ use crate::s3::error::WireError;
 
 type Answering = dyn Fn(Request<Bytes>) -> BoxFuture<'static, Response<Bytes>> + Send + Sync;
 
-/// The HTTP port of this server for one client, as an extension of its request.
+/// A handle to this server's HTTP port for one client, stored as a request extension.
 #[derive(Clone)]
 pub struct AdminPort {
     /// Whether this client may use MinIO's admin API at all.
     pub is_open: bool,
-    /// Of new policies. `None`: it depends on the age of the store.
+    /// The dialect of new policies. If `None`, it depends on the age of the store.
     pub dialect: Option<Dialect>,
     pub send: Arc<Answering>,
 }
 
-/// Why a call was refused.
+/// Why a call was rejected.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal {
     pub status: StatusCode,
     pub code: Cow<'static, str>,
     pub message: String,
-    /// The HTTP port has refused it, so the audit trail knows of it.
+    /// The HTTP port rejected it, so it is already in the audit trail.
     pub is_recorded: bool,
 }
 
@@ -59,7 +60,7 @@ impl Refusal {
         Refusal::new(StatusCode::NOT_IMPLEMENTED, "NotImplemented", message)
     }
 
-    /// With MinIO's code for what was not found: its tools look for it.
+    /// Replaces a not-found code with MinIO's, which its tools check for.
     pub fn missing(self, code: &'static str) -> Refusal {
         match &*self.code {
             "NotFound" => Refusal {
@@ -77,20 +78,20 @@ impl From<WireError> for Refusal {
     }
 }
 
-/// A caller, and what is done in its name.
+/// Makes admin requests on behalf of a caller.
 pub struct Admin {
     pub port: AdminPort,
     pub key: Arc<AccessKey>,
-    /// Sent with each request, before it is signed.
+    /// Added to each request before it is signed.
     pub headers: HeaderMap,
     /// In seconds since 1970.
     pub now: u64,
-    /// The name of the caller's tenant. MinIO knows no others.
+    /// The name of the caller's tenant. MinIO has no concept of other tenants.
     pub tenant: String,
 }
 
 impl Admin {
-    /// The JSON that is answered.
+    /// Sends a request and returns the JSON response.
     pub async fn ask(&self, method: Method, path: &Path, body: Bytes) -> Result<Value, Refusal> {
         let uri = Uri::try_from(&path.0).map_err(|error| Refusal::invalid(error.to_string()))?;
         let mut headers = self.headers.clone();
@@ -117,12 +118,12 @@ impl Admin {
         })
     }
 
-    /// A change, with what it is to be.
+    /// Sends a change with `to` as its JSON body.
     pub async fn change(&self, method: Method, path: &Path, to: &Value) -> Result<Value, Refusal> {
         self.ask(method, path, to.to_string().into()).await
     }
 
-    /// A list, which is answered as a field of this name.
+    /// Fetches a list from the response field `field`.
     pub async fn list<T: DeserializeOwned>(
         &self,
         path: &Path,
@@ -136,7 +137,7 @@ impl Admin {
         })
     }
 
-    /// Below `/admin/v1/`, about the caller's tenant.
+    /// A path under `/admin/v1/`, scoped to the caller's tenant.
     pub fn path(&self, names: &[&str]) -> Path {
         Path::of(names).and("tenant", &self.tenant)
     }
@@ -175,9 +176,9 @@ impl fmt::Display for Path {
 mod tests {
     use super::*;
 
-    /// A name that mc was given must not become another request.
+    /// A name passed to mc must not be able to change the request.
     #[test]
-    fn name_cannot_leave_its_place_in_a_path() {
+    fn names_are_escaped_in_paths_and_queries() {
         let path = Path::of(&["users", "a/../b?x=1"]).and("tenant", "t&all=1");
         assert_eq!(
             path.to_string(),

@@ -1,4 +1,4 @@
-//! `mc quota`: how much a bucket may store.
+//! `mc quota`: bucket storage limits.
 
 use bytes::Bytes;
 use http::{Method, StatusCode};
@@ -12,15 +12,15 @@ use crate::tenancy::tenant::directory_name;
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Quota {
-    /// Older clients.
+    /// Sent by older clients.
     quota: u64,
-    /// Newer ones. 0 in both: no limit.
+    /// Sent by newer clients. If both are 0, there is no limit.
     size: u64,
     rate: u64,
     requests: u64,
 }
 
-/// `bucket`: what stands behind the alias, with a slash at its end if there is one.
+/// `bucket` is the text after the alias, possibly with a trailing slash.
 fn path(admin: &Admin, bucket: &str) -> Result<Path, Refusal> {
     let name = directory_name(admin.key.principal(), bucket.trim_end_matches('/'));
     let none = "The specified bucket does not exist";
@@ -32,14 +32,14 @@ pub async fn set(admin: &Admin, bucket: &str, text: &[u8]) -> Result<Answer, Ref
     let wanted: Quota = read(text)?;
     if wanted.rate > 0 || wanted.requests > 0 {
         return Err(Refusal::not_implemented(
-            "minikv limits the bytes and objects of a bucket, not its requests; limits.key-requests-per-second limits those of an access key",
+            "minikv limits a bucket's bytes and objects, not its requests; use limits.key-requests-per-second to limit the requests of an access key",
         ));
     }
     let path = path(admin, bucket)?;
     match wanted.size.max(wanted.quota) {
         0 => admin.ask(Method::DELETE, &path, Bytes::new()).await?,
         bytes => {
-            // A limit of the number of objects, which mc does not know, stays.
+            // Preserve any limit on the object count, which mc does not support.
             let now = admin.ask(Method::GET, &path, Bytes::new()).await?;
             let path = path.and("bytes", &bytes.to_string());
             let path = match now["limit_objects"].as_u64() {

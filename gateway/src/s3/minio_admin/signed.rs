@@ -1,8 +1,9 @@
-//! Who has signed a call, and what its encrypted body says.
+//! Authenticates an admin call and decrypts its body.
 //!
 //! Always true:
-//! * a key is derived only for callers whose signature was good;
-//! * one at a time, because each takes 64 MiB and a core for a while, and not on the threads of the sockets.
+//! * a key is derived only for callers with a valid signature;
+//! * keys are derived one at a time and off the socket threads, because each takes 64 MiB and
+//!   significant CPU time.
 
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ pub async fn verified(
     let token = parts.headers.get("x-amz-security-token");
     if token.is_some_and(|token| !token.is_empty()) {
         let words =
-            "Temporary credentials do not open MinIO's admin API; use a lasting access key.";
+            "Temporary credentials cannot be used with MinIO's admin API; use a permanent access key.";
         return Err(WireError::bad("InvalidToken", words));
     }
     let bad_uri = |_| WireError::bad("InvalidURI", "Couldn't parse the specified URI.");
@@ -81,7 +82,8 @@ pub async fn verified(
 
 async fn derived(key: &Arc<AccessKey>, derivation: Derivation, salt: [u8; 32]) -> BodyKey {
     static TURN: Semaphore = Semaphore::const_new(1);
-    // The semaphore is never closed. The turn ends with the work, also if the client goes away.
+    // The semaphore is never closed. The permit is held until the work ends, even if the client
+    // disconnects.
     let turn = TURN.acquire().await;
     let key = key.clone();
     task::blocking(move || {

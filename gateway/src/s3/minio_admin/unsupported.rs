@@ -1,8 +1,8 @@
-//! Calls of MinIO's admin API that minikv does not have, and what does their work here.
+//! MinIO admin API calls that minikv does not support, and their minikv equivalents.
 
 use super::port::Refusal;
 
-/// How a call begins, behind `/minio/admin/v3/`. The first that fits counts.
+/// Keyed by the start of the path after `/minio/admin/v3/`. The first match wins.
 const INSTEAD: &[(&[&str], &str)] = &[
     (
         &[
@@ -26,7 +26,7 @@ const INSTEAD: &[(&[&str], &str)] = &[
     ),
     (
         &["idp/ldap", "idp/openid", "idp-config"],
-        "There is no LDAP and no OpenID: `minikv user` and `minikv access-key` make users and their keys",
+        "There is no LDAP and no OpenID: use `minikv user` and `minikv access-key` to create users and their keys",
     ),
     (
         &[
@@ -45,7 +45,7 @@ const INSTEAD: &[(&[&str], &str)] = &[
             "temporary-account-info",
             "revoke-tokens",
         ],
-        "`minikv user` and `minikv access-key` make, disable and delete users and their keys",
+        "`minikv user` and `minikv access-key` create, disable and delete users and their keys",
     ),
     (
         &["set-bucket-quota", "get-bucket-quota"],
@@ -61,7 +61,7 @@ const INSTEAD: &[(&[&str], &str)] = &[
             "site-replication",
             "bandwidth",
         ],
-        "Root defines other stores with `minikv site add`, and PutBucketReplication says what they get; `minikv import --from URL` copies buckets from another server",
+        "Root defines remote stores with `minikv site add`, and PutBucketReplication selects what is replicated to them; `minikv import --from URL` copies buckets from another server",
     ),
     (
         &[
@@ -78,7 +78,7 @@ const INSTEAD: &[(&[&str], &str)] = &[
     ),
     (
         &["tier"],
-        "There are no tiers: lifecycle rules delete objects, and move none to other stores",
+        "There are no tiers: lifecycle rules delete objects but do not move them to other stores",
     ),
     (
         &[
@@ -95,19 +95,19 @@ const INSTEAD: &[(&[&str], &str)] = &[
     ),
     (
         &["service"],
-        "Whatever started the server stops it and starts it again, such as `systemctl restart minikv`",
+        "Stop and restart the server with whatever started it, such as `systemctl restart minikv`",
     ),
     (
         &["update"],
-        "Put the new program in the place of the old one, and start it again",
+        "Replace the binary with the new version and restart the server",
     ),
     (
         &["heal", "background-heal", "scanner"],
-        "The servers check and repair all data by themselves; `minikv status` lists what is damaged, and `minikv verify` looks at once",
+        "The servers check and repair all data automatically; `minikv status` lists damaged data, and `minikv verify` starts a check now",
     ),
     (
         &["pools", "rebalance"],
-        "`minikv cluster` adds, drains and removes nodes, and the data moves by itself",
+        "`minikv cluster` adds, drains and removes nodes, and data moves automatically",
     ),
     (
         &["kms", "key"],
@@ -115,7 +115,7 @@ const INSTEAD: &[(&[&str], &str)] = &[
     ),
     (
         &["log", "trace"],
-        "The server writes its log to standard error, and more with --log debug; `minikv audit tail --follow` shows who changes what",
+        "The server logs to standard error, in more detail with --log debug; `minikv audit tail --follow` shows who changes what",
     ),
     (
         &[
@@ -124,7 +124,7 @@ const INSTEAD: &[(&[&str], &str)] = &[
             "export-iam",
             "import-iam",
         ],
-        "`minikv import --from URL` copies buckets with their settings; `minikv user` makes users",
+        "`minikv import --from URL` copies buckets with their settings; `minikv user` creates users",
     ),
     (
         &[
@@ -136,7 +136,7 @@ const INSTEAD: &[(&[&str], &str)] = &[
             "inspect-data",
             "license-info",
         ],
-        "There is nothing like it here; /metrics on the HTTP port shows how long requests take",
+        "minikv has no equivalent; /metrics on the HTTP port shows request latencies",
     ),
 ];
 
@@ -144,7 +144,7 @@ const INSTEAD: &[(&[&str], &str)] = &[
 const STATUS: &str =
     "`minikv status` shows disk, usage and damage, and /metrics on the HTTP port has the counters";
 
-/// A sentence.
+/// Returns a sentence that describes the minikv equivalent of a call.
 pub fn instead_of(call: &str) -> &'static str {
     let begins = |name: &&str| {
         call.strip_prefix(*name)
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_admin_call_is_answered_with_what_does_its_work() {
+    fn each_unsupported_call_names_its_equivalent() {
         for (call, instead) in [
             ("info", "minikv status"),
             ("add-user", "minikv user"),

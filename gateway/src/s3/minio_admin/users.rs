@@ -1,4 +1,4 @@
-//! `mc admin user`: a user of MinIO is a user with an access key of the same name.
+//! `mc admin user`. A MinIO user maps to a user with an access key of the same name.
 
 use bytes::Bytes;
 use http::{Method, StatusCode};
@@ -16,7 +16,7 @@ pub const NO_SUCH_USER: &str = "XMinioAdminNoSuchUser";
 #[serde(rename_all = "camelCase", default)]
 struct NewUser {
     secret_key: String,
-    /// Names, with commas between them.
+    /// Comma-separated policy names.
     policy: String,
     status: String,
 }
@@ -28,7 +28,7 @@ pub async fn all(admin: &Admin) -> Result<Vec<UserLine>, Refusal> {
 pub async fn find(admin: &Admin, name: &str) -> Result<UserLine, Refusal> {
     let mut users = all(admin).await?.into_iter();
     users.find(|user| user.name == name).ok_or_else(|| {
-        let words = format!("there is no user {name}; mc admin user ls shows all");
+        let words = format!("there is no user {name}; list users with mc admin user ls");
         Refusal::new(StatusCode::NOT_FOUND, NO_SUCH_USER, words)
     })
 }
@@ -54,12 +54,12 @@ pub async fn info(admin: &Admin, name: &str) -> Result<Answer, Refusal> {
     Ok(Answer::Json(described(&user).to_string()))
 }
 
-/// Makes a user, or gives it a new secret, as in MinIO.
+/// Creates a user or, as in MinIO, gives an existing user a new secret.
 pub async fn add(admin: &Admin, name: &str, text: &[u8]) -> Result<Answer, Refusal> {
     let new: NewUser = read(text)?;
     if !is_access_key(name) {
         return Err(Refusal::invalid(format!(
-            "`{name}` cannot be the name of a user and of its access key: write 3 to 128 letters, digits or any of `-_.@+`"
+            "`{name}` is not a valid name for a user and its access key: use 3 to 128 letters, digits or any of `-_.@+`"
         )));
     }
     let names = new.policy.split(',').filter(|name| !name.is_empty());
@@ -90,13 +90,13 @@ pub async fn add(admin: &Admin, name: &str, text: &[u8]) -> Result<Answer, Refus
     }
 }
 
-/// Deletes a user that got no access key. Returns why it did not get one.
+/// Deletes a user whose access key could not be created. Returns the original error.
 async fn take_back(admin: &Admin, name: &str, refusal: Refusal) -> Refusal {
     match remove(admin, name).await {
         Ok(_) => refusal,
         Err(error) => Refusal {
             message: format!(
-                "{}. The user {name} is there without an access key, because deleting it failed: {}",
+                "{}. The user {name} now exists without an access key, because deleting it failed: {}",
                 refusal.message, error.message
             ),
             ..refusal
@@ -116,7 +116,7 @@ pub async fn set_status(admin: &Admin, name: &str, status: &str) -> Result<Answe
         "enabled" => "enable",
         "disabled" => "disable",
         _ => {
-            let words = format!("a user can be enabled or disabled, and not `{status}`");
+            let words = format!("the status of a user must be enabled or disabled, not `{status}`");
             return Err(Refusal::invalid(words));
         }
     };

@@ -1,4 +1,4 @@
-//! The elements of S3's documents, and what may stand in them.
+//! The elements of S3's XML documents and their allowed content.
 
 use std::borrow::Cow;
 
@@ -6,13 +6,13 @@ use crate::object::checksum::Algorithm;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// Every character counts.
+    /// Every character is significant.
     Text,
-    /// Spaces and quotes around it do not belong to it.
+    /// Surrounding spaces and quotes are stripped.
     Name,
     Number,
     Flag,
-    /// A day, or a moment.
+    /// A date or a timestamp.
     Date,
     /// One of these.
     Word(&'static [&'static str]),
@@ -192,13 +192,13 @@ pub fn kind(root: &str, name: &str) -> Kind {
     word(root, name).or(listed).unwrap_or(Kind::Text)
 }
 
-/// Whether a document that minikv reads has such an element.
+/// Whether the element occurs in any document that minikv reads.
 pub fn is_known(name: &str) -> bool {
     let checksum = name.strip_prefix("Checksum");
     names().any(|known| known == name) || checksum.and_then(Algorithm::by_name).is_some()
 }
 
-/// Without those of checksums.
+/// All element names, except the checksum elements.
 pub fn names() -> impl Iterator<Item = &'static str> {
     const WORDS: [&str; 10] = [
         "AllowedMethod",
@@ -217,7 +217,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
     values.chain(others).chain(WORDS)
 }
 
-/// Elements that must stand in another one.
+/// The required children of an element.
 pub fn required(root: &str, name: &str) -> &'static [&'static str] {
     match (root, name) {
         (_, "Tag") => &["Key", "Value"],
@@ -247,7 +247,7 @@ pub fn required(root: &str, name: &str) -> &'static [&'static str] {
 }
 
 impl Kind {
-    /// The value that is meant. An error says what it must be.
+    /// Returns the normalized value. The error describes the expected form.
     pub fn read(self, value: &str) -> Result<Cow<'_, str>, &'static str> {
         let bare = bare(value);
         Ok(match self {
@@ -271,7 +271,7 @@ impl Kind {
     }
 }
 
-/// Without spaces and quotes around it.
+/// Strips surrounding spaces and quotes.
 fn bare(value: &str) -> &str {
     let is_around = |c: char| c.is_whitespace() || "\"'“”„‘’".contains(c);
     value.trim_matches(is_around)

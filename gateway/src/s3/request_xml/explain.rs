@@ -1,4 +1,4 @@
-//! Finds what is wrong with a document that was refused without a reason.
+//! Diagnoses a document that was rejected without a reason.
 
 use super::elements::{self, Kind};
 use super::shown;
@@ -6,7 +6,7 @@ use super::tree::{self, Element};
 use crate::config::nearest::nearest;
 use crate::object::dates;
 
-/// In words, with the line. `None`: the elements are known and complete.
+/// Describes the problem and its line. Returns `None` if all elements are known and complete.
 pub fn explain(xml: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(xml).ok()?;
     if text.trim().is_empty() {
@@ -21,7 +21,7 @@ pub fn explain(xml: &[u8]) -> Option<String> {
     }
 }
 
-/// The first element that is wrong, and why.
+/// The first invalid element, and the reason.
 fn find<'e, 'a>(element: &'e Element<'a>, root: &str) -> Option<(&'e Element<'a>, String)> {
     let name = element.name;
     let value = shown(&element.value);

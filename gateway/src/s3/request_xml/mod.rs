@@ -1,13 +1,13 @@
-//! Prepares the XML of requests for s3s, which reads numbers up to the first odd character and knows neither CDATA nor
-//! namespaces nor most references to characters.
+//! Normalizes request XML for s3s, which parses numbers only up to the first unexpected character
+//! and supports neither CDATA, namespaces nor most character references.
 //!
 //! ```text
-//!   bytes -> text, in whatever encoding it was saved -> tree -> values as they are meant -> plain XML for s3s
+//!   bytes -> text, in whatever encoding it was saved -> tree -> normalized values -> plain XML for s3s
 //! ```
 //! Always true:
-//! * `<Days>3O</Days>` is refused with its line, and is not 3 days;
-//! * `<Filter>logs/</Filter>` is refused, and is not an empty filter;
-//! * keys, tags and prefixes reach s3s as they were sent.
+//! * `<Days>3O</Days>` is rejected with its line number, not read as 3 days;
+//! * `<Filter>logs/</Filter>` is rejected, not read as an empty filter;
+//! * keys, tags and prefixes reach s3s exactly as they were sent.
 
 mod elements;
 mod explain;
@@ -21,7 +21,7 @@ use super::error::WireError;
 use crate::object::text::{self, Syntax};
 pub use tree::Element;
 
-/// With the reason, after the words of S3.
+/// A MalformedXML error with the reason appended to S3's message.
 pub fn malformed(why: &str) -> WireError {
     let mut error = WireError::malformed_xml();
     error.message.push_str(": ");
@@ -29,12 +29,12 @@ pub fn malformed(why: &str) -> WireError {
     error
 }
 
-/// The refusal of a document that s3s or its operation could not use.
+/// The error for a document that s3s or its operation could not use.
 pub fn refused(xml: &[u8]) -> WireError {
     explain::explain(xml).map_or_else(WireError::malformed_xml, |why| malformed(&why))
 }
 
-/// Reads a document that `plain` returned, for what s3s's types do not have.
+/// Reads a document that `plain` returned, to extract elements that s3s's types lack.
 pub fn read<T>(
     xml: &[u8],
     read: impl FnOnce(&Element<'_>) -> Result<T, WireError>,
@@ -44,7 +44,8 @@ pub fn read<T>(
     read(&tree)
 }
 
-/// A document that `plain` returned, without the first element of this name. Its text is escaped and all its elements have end tags.
+/// Removes the first element with this name from a document that `plain` returned. In such a
+/// document, text is escaped and all elements have end tags.
 pub fn without(xml: &[u8], name: &str) -> Bytes {
     let text = String::from_utf8_lossy(xml);
     let rest = text
@@ -56,12 +57,13 @@ pub fn without(xml: &[u8], name: &str) -> Bytes {
     rest.unwrap_or_else(|| text.into_owned()).into()
 }
 
-/// What s3s gets.
+/// Returns the normalized document to pass to s3s.
 pub fn plain(bytes: Bytes) -> Result<Bytes, WireError> {
     let text = text::read(&bytes, Syntax::Xml).map_err(|error| malformed(&error.to_string()))?;
-    // One is removed by now. The reader below skips a second one without counting it.
+    // One byte-order mark was already removed. The reader below would skip a second one without
+    // counting it in its offsets.
     let text = text.trim_start_matches('\u{feff}');
-    // Policies are JSON. What should be XML and is not is refused by s3s.
+    // Policies are JSON. s3s rejects other bodies that should be XML but are not.
     if !text.trim_start().starts_with('<') {
         return Ok(Bytes::copy_from_slice(text.as_bytes()));
     }
@@ -74,10 +76,11 @@ pub fn plain(bytes: Bytes) -> Result<Bytes, WireError> {
     Ok(plain.out.into())
 }
 
-/// Plain XML. Its elements are on the lines where they were sent, for errors that are found later.
+/// Writes normalized XML. Elements stay on their original lines, so that later errors report the
+/// right line.
 struct Plain<'a> {
     text: &'a str,
-    /// What was read of `text`, in bytes and lines.
+    /// The position reached in `text`, in bytes and lines.
     read: (usize, usize),
     out: String,
     /// Lines in `out`.
@@ -136,7 +139,7 @@ impl<'a> Plain<'a> {
     }
 }
 
-/// A value in an error: short, and on one line.
+/// Formats a value for an error message: short and on one line.
 fn shown(value: &str) -> String {
     let end = value
         .char_indices()

@@ -11,9 +11,9 @@ fn read(xml: &str) -> Result<String, String> {
         })
 }
 
-/// s3s would skip what it does not know, so that `<Key>a<![CDATA[b]]></Key>` would delete `a`.
+/// s3s skips syntax that it does not support, so `<Key>a<![CDATA[b]]></Key>` would delete `a`.
 #[test]
-fn cdata_references_and_namespaces_say_what_they_say_in_s3() {
+fn cdata_references_and_namespaces_are_read_as_in_s3() {
     for (sent, meant) in [
         (
             "<Key>a<![CDATA[b<&>]]]]></Key>",
@@ -37,9 +37,9 @@ fn cdata_references_and_namespaces_say_what_they_say_in_s3() {
     }
 }
 
-/// People copy values from pages and type them as in other languages.
+/// People paste values from web pages and use the syntax of other languages.
 #[test]
-fn a_value_is_read_as_it_is_meant() {
+fn loosely_written_values_are_normalized() {
     for (typed, meant) in [
         ("<Days> 30\n</Days>", "<Days>30</Days>"),
         (
@@ -67,7 +67,7 @@ fn a_value_is_read_as_it_is_meant() {
 }
 
 #[test]
-fn keys_and_tags_are_kept_to_the_letter() {
+fn keys_and_tags_are_preserved_exactly() {
     for xml in [
         "<Delete><Object><Key> “a” \r\n\u{a0}\"</Key></Object><Quiet>true</Quiet></Delete>",
         "<Tag><Key>'k'</Key><Value>\"v\" </Value></Tag>",
@@ -81,7 +81,7 @@ fn keys_and_tags_are_kept_to_the_letter() {
 
 /// `3O` with a letter would be read as 3 days, and delete objects early.
 #[test]
-fn a_value_that_cannot_be_meant_is_refused_with_its_line() {
+fn invalid_value_is_rejected_with_its_line_number() {
     for (xml, why) in [
         (
             "<a>\n<Days>3O</Days></a>",
@@ -106,7 +106,7 @@ fn a_value_that_cannot_be_meant_is_refused_with_its_line() {
         ("<!-- nothing -->", "line 1: there is no XML element"),
         (
             "<a>&nbsp;</a>",
-            "line 1: XML does not know &nbsp;; write the character itself",
+            "line 1: unknown XML entity &nbsp;; use the character itself",
         ),
     ] {
         assert_eq!(read(xml).unwrap_err(), why, "{xml}");
@@ -122,7 +122,7 @@ fn a_value_that_cannot_be_meant_is_refused_with_its_line() {
     assert!(latin.message.contains("line 2 is not in UTF-8"));
 }
 
-/// Its operation may find an error only after the document was made plain.
+/// An operation may detect an error only after the document was normalized.
 #[test]
 fn elements_stay_on_their_lines() {
     for (sent, meant) in [
@@ -140,7 +140,7 @@ fn elements_stay_on_their_lines() {
 }
 
 #[test]
-fn a_document_that_its_operation_cannot_use_is_explained() {
+fn unusable_document_is_explained() {
     for (xml, why) in [
         ("", "the request has no XML body"),
         ("Tagging: []", "line 1: there is no XML element"),
@@ -175,9 +175,9 @@ fn a_document_that_its_operation_cannot_use_is_explained() {
     assert_eq!(explain::explain(complete), None);
 }
 
-/// Some programs add a mark to a text that has one.
+/// Some programs add a byte-order mark to text that already has one.
 #[test]
-fn byte_order_marks_before_a_document_say_nothing() {
+fn leading_byte_order_marks_are_ignored() {
     for marks in ["\u{feff}", "\u{feff}\u{feff}\u{feff}"] {
         let read = read(&format!("{marks}<Delete>\n<Quiet>ü</Quiet></Delete>"));
         assert_eq!(

@@ -1,24 +1,24 @@
-//! A document as a tree.
+//! Parses a document into a tree.
 
 use quick_xml::Reader;
 use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::{BytesRef, Event};
 
-/// S3's documents need 6.
+/// S3's documents need a depth of 6.
 const MAX_DEPTH: usize = 32;
-/// A list of 10,000 parts has 50,000.
+/// A list of 10,000 parts has 50,000 elements.
 const MAX_ELEMENTS: usize = 100_000;
 
 #[derive(Debug)]
 pub struct Element<'a> {
     /// Without its namespace: some clients write `<ns0:Key>`.
     pub name: &'a str,
-    /// As written, with the space before them.
+    /// The raw attributes, including the leading space.
     pub attributes: &'a str,
     /// Decoded. If there are children, the text between them.
     pub value: String,
     pub children: Vec<Element<'a>>,
-    /// Where the text continues after the start tag.
+    /// The offset just after the start tag.
     pub(super) at: usize,
 }
 
@@ -46,7 +46,7 @@ fn at_line(text: &str, at: usize, why: &str) -> String {
     format!("line {line}: {why}")
 }
 
-/// The outermost element. An error names the line.
+/// Returns the root element. Errors include the line number.
 pub fn parse(text: &str) -> Result<Element<'_>, String> {
     let mut reader = Reader::from_str(text);
     let mut open: Vec<Element<'_>> = Vec::new();
@@ -89,7 +89,7 @@ pub fn parse(text: &str) -> Result<Element<'_>, String> {
                 let resolved = resolve(&reference).ok_or_else(|| {
                     let name = String::from_utf8_lossy(&reference);
                     wrong(&format!(
-                        "XML does not know &{name};; write the character itself"
+                        "unknown XML entity &{name};; use the character itself"
                     ))
                 })?;
                 (None, Some(Ok(resolved.into())))
@@ -111,7 +111,7 @@ pub fn parse(text: &str) -> Result<Element<'_>, String> {
                 // Some programs end a body with NUL or Ctrl-Z.
                 let has_text = value.chars().any(|c| !c.is_whitespace() && !c.is_control());
                 if has_text && text.contains('<') {
-                    return Err(wrong("there is text outside of the document's element"));
+                    return Err(wrong("there is text outside the root element"));
                 }
             }
             (None, None, _) => {}
@@ -123,7 +123,7 @@ pub fn parse(text: &str) -> Result<Element<'_>, String> {
     whole.ok_or_else(|| at_line(text, 0, "there is no XML element"))
 }
 
-/// `tag` is what stands between the signs `<` and `>`.
+/// `tag` is the text between `<` and `>`.
 fn element(tag: &str, at: usize) -> Element<'_> {
     let end = tag.find(|c: char| c.is_ascii_whitespace());
     let (name, attributes) = tag.split_at(end.unwrap_or(tag.len()));

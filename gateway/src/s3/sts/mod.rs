@@ -1,13 +1,15 @@
-//! STS, AWS's API for identities: whose key is this, and temporary credentials.
+//! STS, AWS's identity API: caller identity and temporary credentials.
 //!
 //! ```text
 //!   POST /     Action=GetCallerIdentity&Version=2011-06-15
 //!              Action=GetSessionToken&DurationSeconds=3600
 //!              Action=AssumeRole&RoleArn=...&RoleSessionName=...&Policy={...}
 //! ```
-//! Terraform asks for the account number that it sends to S3 Control; `aws sts get-caller-identity` shows it to people.
+//! Terraform requests the account number that it sends to S3 Control; `aws sts get-caller-identity`
+//! shows it to users.
 //!
-//! Always true: only the holder of a key gets an answer, and credentials with no more than its own rights.
+//! Always true: only an authenticated caller gets a result, and issued credentials never exceed the
+//! caller's own permissions.
 
 mod request;
 
@@ -56,7 +58,7 @@ pub fn is_sts(parts: &Parts, hosts: &Hosts) -> bool {
         && hosts.bucket(header(HOST).unwrap_or_default()).is_none()
 }
 
-/// With the name of the operation.
+/// Returns the response and the operation name.
 pub async fn answer(
     parts: &Parts,
     leftover: &Leftover,
@@ -112,7 +114,7 @@ fn failed(error: &WireError, id: RequestId) -> Response<ReplyBody> {
     answer
 }
 
-/// Who asks, and the fields of the form. AWS takes them in the URL, too.
+/// Returns the authenticated caller and the form fields. As in AWS, fields may also be in the URL.
 async fn verify(
     parts: &Parts,
     leftover: &Leftover,
@@ -136,7 +138,7 @@ async fn verify(
         query: &query,
         headers: &parts.headers,
     };
-    // Clients sign for the region of their settings or for us-east-1, whatever region the buckets are in.
+    // Clients sign for their configured region or for us-east-1, regardless of the buckets' region.
     let expected = Expected {
         service: "sts",
         region: None,
@@ -153,7 +155,7 @@ async fn verify(
     Ok((who, form))
 }
 
-/// The inside of the answer's result.
+/// Returns the content of the response's result element.
 async fn run(ctx: &OpContext, who: &Principal, request: Request) -> Result<String, WireError> {
     let mut xml = String::new();
     let new = match request {
@@ -206,12 +208,12 @@ fn tell(xml: &mut String, made: &Credentials) {
     element(xml, "SecretAccessKey", made.secret_key.expose_secret());
     element(xml, "SessionToken", &made.token);
     let expires = dates::rfc3339(made.expires * 1_000);
-    // To the second, as AWS does: some clients read nothing else.
+    // Whole seconds, as in AWS. Some clients cannot parse anything else.
     element(xml, "Expiration", &expires.replace(".000Z", "Z"));
     xml.push_str("</Credentials>");
 }
 
-/// The name of a caller.
+/// The ARN of a caller.
 fn arn(who: &Principal) -> String {
     let role = who
         .session

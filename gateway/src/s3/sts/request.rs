@@ -1,6 +1,7 @@
-//! What a form asks STS for, within AWS's limits.
+//! Parses an STS request form and enforces AWS's limits.
 //!
-//! Always true: a parameter that would change who may do what takes effect or is refused by name, and none counts twice.
+//! Always true: a parameter that would affect permissions either takes effect or is rejected with
+//! an error that names it, and no parameter may be repeated.
 
 use http::StatusCode;
 
@@ -8,7 +9,7 @@ use crate::auth::policy::{Kind, Policy};
 use crate::auth::principal::{Principal, Role, account_number};
 use crate::s3::error::WireError;
 
-/// Characters of a session's policy.
+/// The maximum length of a session policy, in characters.
 const LONGEST_POLICY: usize = 2_048;
 const HOUR: u64 = 3_600;
 
@@ -29,7 +30,7 @@ pub enum Request {
 /// The fields of a form, by name.
 pub struct Form<'a>(pub &'a [(String, String)]);
 
-/// The message is AWS's.
+/// Uses AWS's message.
 fn unfit(value: &str, parameter: &str, constraint: &str) -> WireError {
     WireError::bad(
         "ValidationError",
@@ -44,7 +45,7 @@ fn denied(message: impl Into<String>) -> WireError {
 }
 
 impl Form<'_> {
-    /// Templates send empty fields when they have nothing to say.
+    /// Treats empty fields as absent, because templates send them when they have no value.
     fn get(&self, wanted: &str) -> Option<&str> {
         let mut fields = self.0.iter();
         let found = fields.find(|(name, value)| name == wanted && !value.is_empty());
@@ -55,7 +56,7 @@ impl Form<'_> {
         self.get("Action").unwrap_or_default()
     }
 
-    /// Refuses every other field, and one that comes twice.
+    /// Rejects unknown and repeated fields.
     fn check_fields(&self, known: &[&str]) -> Result<(), WireError> {
         let said = |(_, value): &&(String, String)| !value.is_empty();
         for (number, (name, _)) in self.0.iter().enumerate().filter(|(_, pair)| said(pair)) {
@@ -65,7 +66,7 @@ impl Form<'_> {
             }
             if !["Action", "Version"].contains(&name.as_str()) && !known.contains(&name.as_str()) {
                 let message = format!(
-                    "minikv does not support the parameter {name} of {}: leave it out",
+                    "minikv does not support the parameter {name} of {}: omit it",
                     self.action()
                 );
                 return Err(WireError::bad("NotImplemented", message));
@@ -92,7 +93,7 @@ impl Form<'_> {
         }
     }
 
-    /// What `who` asks for.
+    /// Parses the request for caller `who`.
     pub fn read(&self, who: &Principal) -> Result<Request, WireError> {
         match self.action() {
             "GetCallerIdentity" => Ok(Request::GetCallerIdentity),
@@ -104,7 +105,7 @@ impl Form<'_> {
                     ));
                 }
                 let seconds = self.seconds(12 * HOUR, 36 * HOUR)?;
-                // As in AWS, sessions of root are short, however long they are wanted.
+                // As in AWS, root sessions are short regardless of the requested duration.
                 let most = if who.role == Role::Root {
                     HOUR
                 } else {
@@ -123,13 +124,14 @@ impl Form<'_> {
             }
             "" => Err(WireError::bad(
                 "MissingAction",
-                "The form has no field Action.",
+                "The Action field is missing.",
             )),
             other => Err(WireError::missing_operation(&format!("{other} of STS"))),
         }
     }
 
-    /// There are no roles: the session has the caller's own rights, whatever role of its account it names. Clients of MinIO name none.
+    /// minikv has no roles. The session has the caller's own permissions, whichever role in its
+    /// account it specifies. MinIO clients specify none.
     fn role(&self, who: &Principal) -> Result<String, WireError> {
         let arn = self.get("RoleArn").unwrap_or_default();
         let mut parts = arn.splitn(6, ':').skip(4);
@@ -140,7 +142,7 @@ impl Form<'_> {
             && account != own
         {
             return Err(denied(format!(
-                "User: {} is not authorized to perform: sts:AssumeRole on resource: {arn}. Name a role of account {own}",
+                "User: {} is not authorized to perform: sts:AssumeRole on resource: {arn}. Use a role of account {own}",
                 super::arn(who)
             )));
         }
@@ -223,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_lasts_as_long_as_aws_lets_it() {
+    fn session_duration_follows_aws_limits() {
         let token = |who: &Principal, form: &str| {
             let asked = read(
                 who,
@@ -250,9 +252,10 @@ mod tests {
         assert_eq!(role_of("DurationSeconds=43201"), Err("ValidationError"));
     }
 
-    /// Programs written for AWS name a role of their account, those for MinIO anything or nothing.
+    /// Programs written for AWS specify a role in their account. Those written for MinIO specify
+    /// anything or nothing.
     #[test]
-    fn a_role_of_another_account_is_refused_and_every_other_is_the_caller() {
+    fn foreign_account_role_is_rejected_and_any_other_maps_to_the_caller() {
         for (form, role) in [
             ("", Ok("self/session")),
             (
@@ -276,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_effect_here_is_refused_by_name() {
+    fn unsupported_parameter_is_rejected_and_named() {
         for name in [
             "ExternalId",
             "SerialNumber",
@@ -290,12 +293,12 @@ mod tests {
         }
         let mfa = read(&alice(), "Action=GetSessionToken&TokenCode=123456");
         assert_eq!(mfa.unwrap_err().code, "NotImplemented");
-        // The second one could be wider.
+        // The second policy could grant more.
         assert_eq!(role_of("Policy=x&Policy=y"), Err("ValidationError"));
     }
 
     #[test]
-    fn a_policy_that_is_not_understood_makes_no_session() {
+    fn invalid_policy_creates_no_session() {
         assert_eq!(role_of("Policy=%7B%7D"), Err("MalformedPolicyDocument"));
         let long = "x".repeat(2_049);
         assert_eq!(role_of(&format!("Policy={long}")), Err("ValidationError"));

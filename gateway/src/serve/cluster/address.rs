@@ -1,4 +1,4 @@
-//! How people name a node, and where it is reached: the forms that settings and commands take.
+//! Parses node IDs and addresses in the forms that settings and commands accept.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
@@ -7,16 +7,16 @@ use crate::config::{ListenAddr, Loaded, Origin};
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AddressError {
     #[error(
-        "`{0}` is no address of a node: write HOST:PORT, such as 10.0.0.5:9002 or [fd00::5]:9002"
+        "`{0}` is not a valid node address: use HOST:PORT, such as 10.0.0.5:9002 or [fd00::5]:9002"
     )]
     Address(String),
-    #[error("`{0}` is no NODE=HOST:PORT, such as 2=10.0.0.5:9002")]
+    #[error("`{0}` is not in the form NODE=HOST:PORT, such as 2=10.0.0.5:9002")]
     Peer(String),
-    #[error("`{0}` is no id of a node; `minikv cluster status` shows them")]
+    #[error("`{0}` is not a valid node ID; `minikv cluster status` lists them")]
     Node(String),
 }
 
-/// The id of a node, as people write it: `3`, or the 16 digits of `minikv status`.
+/// Parses a node ID: `3`, or the 16 hex digits that `minikv status` shows.
 pub fn parse_node(text: &str) -> Result<u64, AddressError> {
     let digits = text.trim();
     let node = match digits.len() {
@@ -27,7 +27,7 @@ pub fn parse_node(text: &str) -> Result<u64, AddressError> {
     node.ok_or_else(|| AddressError::Node(text.to_owned()))
 }
 
-/// Checks the form only: names are looked up at each connect.
+/// Checks only the syntax. Names are resolved on each connection.
 pub fn parse_address(text: &str) -> Result<String, AddressError> {
     let wrong = || AddressError::Address(text.to_owned());
     let (host, port) = text.trim().rsplit_once(':').ok_or_else(wrong)?;
@@ -47,7 +47,7 @@ pub fn parse_peer(text: &str) -> Result<(u64, String), AddressError> {
     Ok((parse_node(node)?, parse_address(address)?))
 }
 
-/// The address of this machine from which it reaches another one. Sends nothing.
+/// The local address that this machine uses to reach `toward`. Sends nothing.
 pub fn own_address(toward: &str, port: u16) -> Option<String> {
     let toward = toward.to_socket_addrs().ok()?.next()?;
     let any: IpAddr = match toward {
@@ -60,8 +60,9 @@ pub fn own_address(toward: &str, port: u16) -> Option<String> {
     Some(SocketAddr::new(own, port).to_string())
 }
 
-/// Where to listen for the other nodes. Without `--rpc-addr` it follows from the address that they are told: who tells them one of
-/// another machine's view wants to be reached there.
+/// The address on which to listen for other nodes. Without `--rpc-addr` it is derived from the
+/// advertised address: a node that advertises a non-loopback address must be reachable from other
+/// machines.
 pub fn listen_addr(loaded: &Loaded, address: &str) -> ListenAddr {
     let configured = loaded.config.rpc_addr;
     if loaded.origin("rpc-addr") != Origin::Default {
@@ -85,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_named_as_status_shows_it() {
+    fn node_id_is_parsed_as_status_shows_it() {
         assert_eq!(parse_node("3").unwrap(), 3);
         assert_eq!(parse_node("000000000000001f").unwrap(), 31);
         for wrong in ["", "0", "x", "-1"] {
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_of_a_node_is_a_name_or_an_ip_with_a_port() {
+    fn node_address_is_a_name_or_an_ip_with_a_port() {
         for right in ["db-2:9002", "10.0.0.5:9002", "[fd00::5]:9002"] {
             assert_eq!(parse_address(right).unwrap(), right);
         }

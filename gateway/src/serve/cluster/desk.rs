@@ -1,9 +1,11 @@
-//! Answers new nodes and gateways that ask to join, and makes the tokens that they show.
+//! Handles join requests from new nodes and gateways, and issues the tokens that they present.
 //!
 //! Always true:
-//! * nothing is answered before the store is open, and nothing without a majority: the id of a node is agreed in group 0;
-//! * a node that answers is not replaced;
-//! * a gateway gets a certificate and nothing else: its id follows from its token and key, and nobody writes it down.
+//! * no request is granted before the store is open or without a quorum, because node IDs are
+//!   agreed in group 0;
+//! * a node that is still connected is never replaced;
+//! * a gateway gets only a certificate. Its ID is derived from its token and key, and is not
+//!   stored.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -27,15 +29,15 @@ use crate::serve::tls::renew;
 /// Name of the secret in group 0: certificate and private key of the cluster's CA.
 pub const AUTHORITY: &str = "authority";
 
-/// A new node waits longer for its answer.
+/// Shorter than the time that a joining node waits for a response.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// A node that lives is connected within this time, also after this one was started or a connection broke.
+/// A live node connects within this time, even after this node restarts or a connection is lost.
 const RECONNECT_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]
 pub enum DeskError {
-    #[error("this node is not ready yet; ask again in a moment")]
+    #[error("this node is not ready yet; try again in a moment")]
     NotReady,
     #[error("the cluster's CA cannot be read: {0}")]
     Authority(String),
@@ -44,11 +46,11 @@ pub enum DeskError {
     #[error(transparent)]
     Token(#[from] TokenError),
     #[error(
-        "node {0} is there and connected; drain it and remove it instead: minikv cluster drain {0}"
+        "node {0} is still connected; drain and remove it instead: minikv cluster drain {0}"
     )]
     Alive(u64),
     #[error(
-        "the clock of this machine is {}; let NTP set it (timedatectl set-ntp true), then start again",
+        "the clock of this machine is {}; synchronize it with NTP (timedatectl set-ntp true), then start again",
         clock_error(*ahead_ms)
     )]
     Clock { ahead_ms: i64 },
@@ -75,7 +77,7 @@ impl Desk {
         }
     }
 
-    /// Answers from now on.
+    /// Starts accepting join requests.
     pub fn open(&self, node: &Arc<Node>, network: &Arc<Network>) {
         let _ = self
             .open
@@ -89,7 +91,7 @@ impl Desk {
             .ok_or(DeskError::NotReady)
     }
 
-    /// Waits a little: machines of a cluster are often started together.
+    /// Waits briefly for readiness, because a cluster's machines are often started together.
     async fn when_ready(&self) -> Result<(Arc<Node>, Arc<Network>, Zeroizing<String>), DeskError> {
         let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
         loop {
@@ -143,7 +145,7 @@ impl Desk {
         seal(&root.secret_key, question, &said).ok_or(DeskError::NotReady)
     }
 
-    /// Names all nodes: a gateway that is started again must find one that lives.
+    /// Lists all nodes, because a restarted gateway must be able to find a live one.
     async fn gateway_invitation(&self) -> Result<Invitation, DeskError> {
         let (node, _, text) = self.when_ready().await?;
         let addresses: Vec<String> = there(&node).await?.into_values().collect();
@@ -151,7 +153,7 @@ impl Desk {
         self.token(Admits::Gateways { number }, &text, addresses.join(","))
     }
 
-    /// A certificate for a gateway.
+    /// Issues a certificate to a gateway.
     async fn let_in(
         &self,
         node: &Node,
@@ -163,13 +165,13 @@ impl Desk {
         if !list.admits(number) {
             return Err(TokenError::Revoked.into());
         }
-        // This node answers it at once.
+        // Update this node's list so that it serves the gateway immediately.
         node.set_gateway_tokens(list.for_node());
         let id = NodeId::of_gateway(number, &Sha256::digest(&asked.public_key).into());
         tracing::info!(
             id = format!("{:016x}", id.0),
             address = asked.address,
-            "a gateway joins"
+            "a gateway is joining"
         );
         self.reply(node, id.0, &asked.public_key, authority)
     }
@@ -192,7 +194,8 @@ impl Desk {
     }
 
     async fn take_in(&self, asked: JoinRequest) -> Result<JoinReply, DeskError> {
-        // First: anybody may ask, and what follows reads group 0.
+        // Check the token first, because anyone can send a request and the following steps read
+        // group 0.
         let token: JoinToken = asked.secret.parse()?;
         if token.cluster != self.cluster {
             return Err(TokenError::OtherCluster.into());
@@ -220,13 +223,14 @@ impl Desk {
             peers: Vec::new(),
         };
         let id = node.invite(&presence, replaces).await?;
-        tracing::info!(node = id, address = presence.address, "a new node joins");
+        tracing::info!(node = id, address = presence.address, "a new node is joining");
         self.reply(&node, id, &asked.public_key, &authority)
     }
 }
 
 impl DeskError {
-    /// A node without a majority, or one that has just started, cannot say who may join. Others can.
+    /// Whether the error is temporary. A node that has no quorum or has just started cannot decide
+    /// who may join, but others can.
     fn may_change(&self) -> bool {
         matches!(
             self,
@@ -315,7 +319,7 @@ impl Admission for Desk {
         Box::pin(async move {
             let answer = self.take_in(asked).await;
             answer.map_err(|error| {
-                tracing::warn!(%error, "a node was not taken in");
+                tracing::warn!(%error, "rejected a node's join request");
                 match error.may_change() {
                     true => NotAdmitted::NotNow(error.to_string()),
                     false => NotAdmitted::Refused(error.to_string()),
@@ -330,9 +334,10 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// Anybody can reach the port for nodes. Who has no token is refused at once, and costs no read of group 0.
+    /// Anyone can reach the node port. A request without a valid token is rejected immediately,
+    /// without reading group 0.
     #[tokio::test]
-    async fn a_machine_without_a_token_is_refused_before_any_work() {
+    async fn join_without_a_token_is_rejected_before_any_work() {
         let desk = Desk::new(7, 1);
         let of_another = JoinToken::new(8, [5; 32], "CA", Admits::node(1000)).text();
         let began = tokio::time::Instant::now();

@@ -1,13 +1,16 @@
-//! This server as a gateway: it serves clients, asks the nodes for everything, and keeps nothing.
+//! Runs this server as a gateway: it serves clients, forwards everything to the nodes, and stores
+//! nothing.
 //!
 //! ```text
-//!   start ── a key in memory ── token, key ──> any node ── certificate ──> serves       every 30 days: the same again
+//!   start ── a key in memory ── token, key ──> any node ── certificate ──> serves       every 30 days: repeat
 //! ```
 //! Always true:
-//! * nothing is written to a disk. The core runs on one in memory, and has no member of any group;
-//! * a restart joins anew, as another gateway. Nobody has to be told that the old one has gone.
+//! * nothing is written to disk. The core uses an in-memory disk and has no replica of any group;
+//! * after a restart it joins again as a new gateway. The cluster does not need to be told that the
+//!   old one is gone.
 //!
-//! Elsewhere: what nodes let a gateway do (`minikv_core::node`), which settings it has no use for (`config::role`).
+//! Elsewhere: what nodes allow a gateway to do (`minikv_core::node`), which settings do not apply
+//! to it (`config::role`).
 
 use std::path::PathBuf;
 use std::sync::Weak;
@@ -32,7 +35,7 @@ fn invited(config: &Config) -> Result<Invited, MemberError> {
     }
 }
 
-/// Asks the cluster for a certificate.
+/// Requests a certificate from the cluster.
 pub(super) async fn join(loaded: &Loaded) -> Result<Member, MemberError> {
     let config = &loaded.config;
     let (invited, key) = (invited(config)?, NodeKey::generate());
@@ -51,7 +54,7 @@ pub(super) async fn join(loaded: &Loaded) -> Result<Member, MemberError> {
     Ok(admitted(joined, &key, presence, loaded))
 }
 
-/// No rows and no log come here, so little memory is set aside for them.
+/// A gateway stores no rows and no log, so it reserves little memory for them.
 pub(super) fn set(options: &mut NodeOptions) {
     options.data_dir = PathBuf::from("/gateway");
     options.engine = EngineKind::Native;
@@ -62,7 +65,7 @@ pub(super) fn set(options: &mut NodeOptions) {
     options.limits.segment_bytes = Some(4 << 20);
 }
 
-/// Keeps the certificate fresh, for as long as the network runs: asks for a new one with the same key and token.
+/// Renews the certificate with the same key and token for as long as the network runs.
 pub(super) async fn renew(
     config: Config,
     key: Zeroizing<String>,
@@ -85,7 +88,7 @@ pub(super) async fn renew(
 
 async fn renewed(config: &Config, key: &str, network: &Network) -> Result<(), MemberError> {
     let mut invited = invited(config)?;
-    // The nodes beside the token may have been replaced since the start.
+    // The nodes listed with the token may have been replaced since startup.
     let links = network.links().into_iter();
     let connected = links.filter(|link| link.connected && !link.address.is_empty());
     invited.addresses.extend(connected.map(|link| link.address));

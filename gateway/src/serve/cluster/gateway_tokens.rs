@@ -1,9 +1,9 @@
-//! The list of tokens for gateways, in group 0.
+//! The list of gateway tokens, stored in group 0.
 //!
-//! A gateway joins anew at every start, so its token is good until somebody revokes it: a list is needed. Every node reads it every few
-//! seconds. The gateways of a revoked token stop then.
+//! A gateway rejoins on every start, so its token stays valid until it is revoked, which requires a
+//! list. Every node reads the list every few seconds, and gateways with a revoked token then stop.
 //!
-//! Always true: no number is given out twice, so a revoked token stays revoked.
+//! Always true: token numbers are never reused, so a revoked token stays revoked.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -19,9 +19,9 @@ use crate::http::gateways::GatewayToken;
 /// Name of the secret in group 0.
 const SECRET: &str = "gateway-tokens";
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// Until the list was read once no gateway is served.
+/// No gateway is served until the list has been read once.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
-/// Together they stay within the length of a row.
+/// Keeps the list within the row size limit.
 const MAX_VALID: usize = 1000;
 /// The list may change between reading and writing it.
 const MAX_TRIES: usize = 16;
@@ -38,7 +38,7 @@ pub enum TokensError {
     #[error("the list of tokens cannot be read: {0}")]
     Unreadable(#[from] serde_json::Error),
     #[error(
-        "there are {MAX_VALID} tokens for gateways; one is good for all of them, so revoke some: minikv cluster token --revoke NUMBER"
+        "the limit of {MAX_VALID} gateway tokens is reached; all gateways can share one token, so revoke some: minikv cluster token --revoke NUMBER"
     )]
     TooMany,
     #[error("there is no token {0} for gateways; `minikv cluster token --list` shows them")]
@@ -75,7 +75,7 @@ impl TokenList {
         self.valid.iter().any(|token| token.number == number)
     }
 
-    /// As nodes keep to it.
+    /// The form that nodes enforce.
     pub fn for_node(&self) -> GatewayTokens {
         GatewayTokens {
             valid: self.valid.iter().map(|token| token.number).collect(),
@@ -97,7 +97,7 @@ pub async fn read(kv: &Kv) -> Result<TokenList, TokensError> {
     Ok(read_with_revision(kv).await?.0)
 }
 
-/// Changes the list, and tells this node at once.
+/// Changes the list and applies it to this node immediately.
 async fn change<T>(
     node: &Node,
     how: impl Fn(&mut TokenList) -> Result<T, TokensError>,
@@ -112,7 +112,7 @@ async fn change<T>(
             return Ok(done);
         }
     }
-    Err(KvError::Unavailable("the list of tokens changes too fast".to_owned()).into())
+    Err(KvError::Unavailable("too many concurrent changes to the list of tokens".to_owned()).into())
 }
 
 pub async fn add(node: &Node, now_ms: u64) -> Result<u32, TokensError> {
@@ -123,7 +123,7 @@ pub async fn revoke(node: &Node, number: u32) -> Result<(), TokensError> {
     change(node, |list| list.revoke(number)).await
 }
 
-/// Keeps the node in step with the list, for as long as it runs.
+/// Keeps the node in sync with the list for as long as it runs.
 pub async fn follow(node: Weak<Node>, job: Job) {
     let mut pause = FIRST_RETRY_DELAY;
     loop {
@@ -146,9 +146,9 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// It may still stand in the settings of a gateway that somebody starts in a year.
+    /// The token may still be in the settings of a gateway that is started a year later.
     #[test]
-    fn a_revoked_token_stays_revoked() {
+    fn revoked_token_stays_revoked() {
         let mut list = TokenList::default();
         assert_eq!((list.add(5).unwrap(), list.add(6).unwrap()), (1, 2));
         list.revoke(2).unwrap();

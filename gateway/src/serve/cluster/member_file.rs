@@ -1,11 +1,12 @@
-//! `node.pem` in the data directory: with it a node proves to the others who it is.
+//! `node.pem` in the data directory, with which a node proves its identity to the others.
 //!
 //! ```text
 //!   private key | certificate of this node | certificate of the cluster's CA | on the first node, until group 0 has it: the CA's key
 //! ```
-//! Before a node has joined, the file holds its key alone. The key names the disk, so a node that asks twice to join gets one id.
+//! Until a node has joined, the file holds only its key. The key identifies the disk, so a node
+//! that sends two join requests gets one ID.
 //!
-//! Always true: only the owner can read the file; it appears whole or not at all.
+//! Always true: only the owner can read the file, and it is written atomically.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,7 +31,7 @@ pub fn path(data_dir: &Path) -> PathBuf {
 }
 
 impl MemberFile {
-    /// `None`: there is no such file.
+    /// Returns `None` if the file does not exist.
     pub fn read(data_dir: &Path) -> io::Result<Option<MemberFile>> {
         let text = match std::fs::read_to_string(path(data_dir)) {
             Ok(text) => Zeroizing::new(text),
@@ -46,7 +47,7 @@ impl MemberFile {
             authority_key: Zeroizing::new(next()),
         };
         match file.key.is_empty() {
-            true => Err(io::Error::new(io::ErrorKind::InvalidData, "no key in it")),
+            true => Err(io::Error::new(io::ErrorKind::InvalidData, "the file contains no key")),
             false => Ok(Some(file)),
         }
     }
@@ -68,7 +69,7 @@ impl MemberFile {
     }
 }
 
-/// The blocks of a PEM text, each with its first and last line.
+/// The blocks of a PEM text, including their BEGIN and END lines.
 pub fn blocks(text: &str) -> impl Iterator<Item = &str> {
     const BEGIN: &str = "-----BEGIN ";
     let starts: Vec<usize> = text.match_indices(BEGIN).map(|(at, _)| at).collect();
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nodes_key_and_certificates_are_read_as_they_were_written() {
+    fn key_and_certificates_round_trip() {
         let dir = tempfile::tempdir().unwrap();
         assert!(MemberFile::read(dir.path()).unwrap().is_none());
         let mut file = MemberFile {

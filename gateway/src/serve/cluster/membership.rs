@@ -1,19 +1,21 @@
-//! Decides, before the store is opened, whether this server is alone, founds a cluster, or belongs to one.
+//! Decides, before the store is opened, whether this server is standalone, founds a cluster, or
+//! belongs to one.
 //!
 //! ```text
 //!   data directory        node.pem      settings            the server
-//!   any                   of a member   any                 goes on as the node that its disk is
-//!   a store, or empty     none          --advertise-addr    founds a cluster: it is the first node, and its data is there
-//!   empty                 none, a key   --join              asks the cluster for an id, and joins
-//!   empty                 none, a key   --initial-nodes     one of the two above: what the others say decides (`initial`)
-//!   empty                 of a member   no --join           does not start: a cluster counts on this disk
-//!   a store, or empty     none          neither             is alone
-//!   none                  -             --role gateway      joins anew at every start (`gateway`)
+//!   any                   of a member   any                 resumes as the node recorded on its disk
+//!   a store, or empty     none          --advertise-addr    founds a cluster: it becomes the first node and keeps its data
+//!   empty                 none, a key   --join              requests an ID from the cluster and joins
+//!   empty                 none, a key   --initial-nodes     one of the two above, depending on the other nodes (`initial`)
+//!   empty                 of a member   no --join           does not start: a cluster depends on this disk
+//!   a store, or empty     none          neither             runs standalone
+//!   none                  -             --role gateway      rejoins on every start (`gateway`)
 //! ```
 //! Always true:
-//! * a directory with a store never joins: its objects would be lost;
-//! * with `--cluster` an empty directory begins nothing new;
-//! * `node.pem` is made under the directory's lock. Another start could replace the key with which this one joins.
+//! * a directory that contains a store never joins, because its objects would be lost;
+//! * with `--cluster`, an empty directory never creates a new store;
+//! * `node.pem` is created under the directory lock. Otherwise a concurrent start could replace the
+//!   key with which this one joins.
 
 use std::path::Path;
 use std::time::Duration;
@@ -40,34 +42,31 @@ use crate::serve::tls::renew;
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const JOIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Why a server does not start as the node of a cluster.
+/// Why a server cannot start as a cluster node.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
     #[error(transparent)]
     Token(#[from] TokenError),
     #[error(
-        "{0} holds a store already, and only an empty directory can join a cluster; choose another --data-dir, or leave out --join"
+        "{0} already holds a store, and only an empty directory can join a cluster; choose another --data-dir, or omit --join"
     )]
     NotEmpty(String),
     #[error(
-        "{dir} is empty, but this server belongs to cluster {cluster}. Mount the right disk; if it is lost, let a new one join: \
-         minikv server --join TOKEN@HOST:9002 --replace NODE"
+        "{dir} is empty, but this server belongs to cluster {cluster}. Mount the correct disk; if it is lost, join with a new one: minikv server --join TOKEN@HOST:9002 --replace NODE"
     )]
     Empty { dir: String, cluster: String },
     #[error(
-        "a cluster has admitted {0}, and there is no store in it. Let it join again: minikv server --join TOKEN@HOST:9002. To begin a \
-         new store there instead, remove its node.pem"
+        "{0} was admitted to a cluster but contains no store. Join again: minikv server --join TOKEN@HOST:9002. To create a new store there instead, remove its node.pem"
     )]
     NotJoined(String),
-    #[error("{dir} belongs to cluster {found:032x}, and this server is to serve cluster {wanted}")]
+    #[error("{dir} belongs to cluster {found:032x}, but this server is configured for cluster {wanted}")]
     OtherCluster {
         dir: String,
         found: u128,
         wanted: String,
     },
     #[error(
-        "{0} is missing, without which node {1} cannot prove to its cluster who it is. Restore it, or let an empty directory join: \
-         minikv server --join TOKEN@HOST:9002 --replace {1}"
+        "{0} is missing, so node {1} cannot prove its identity to the cluster. Restore the file, or join with an empty directory: minikv server --join TOKEN@HOST:9002 --replace {1}"
     )]
     NoMemberFile(String, u64),
     #[error(transparent)]
@@ -75,10 +74,10 @@ pub enum MemberError {
     #[error(transparent)]
     Initial(#[from] InitialError),
     #[error(
-        "a cluster needs fsync = always: an acknowledged write must be on the disk of a majority"
+        "a cluster needs fsync = always: an acknowledged write must be on disk on a majority of replicas"
     )]
     Fsync,
-    #[error("the cluster at {address} did not take this node in: {cause}")]
+    #[error("cannot join the cluster at {address}: {cause}")]
     Join {
         address: String,
         #[source]
@@ -105,23 +104,24 @@ pub struct Member {
     pub data_groups: Option<u16>,
     pub presence: Presence,
     pub listen: ListenAddr,
-    /// The cluster begins with this start.
+    /// This start founds the cluster.
     pub is_founding: bool,
-    /// The newest cluster version that all nodes of `initial-nodes` read, if this node founds their cluster.
+    /// The newest cluster version that all nodes of `initial-nodes` support, if this node founds
+    /// their cluster.
     pub max_initial_version: Option<ClusterVersion>,
 }
 
-/// Whether this is how people write the id of that cluster.
+/// Whether `text` is the ID of this cluster.
 pub(super) fn names_cluster(text: &str, cluster: u128) -> bool {
     format!("{cluster:032x}") == text.trim().to_ascii_lowercase()
 }
 
-/// An empty setting, as in the example file, says nothing.
+/// An empty setting, as in the example file, counts as unset.
 pub(super) fn given(setting: &Option<String>) -> Option<&str> {
     setting.as_deref().filter(|text| !text.trim().is_empty())
 }
 
-/// Whose directory this is.
+/// Reads the node identity stored in a directory.
 fn look(dir: &Path) -> Result<(Option<StoredNode>, Option<MemberFile>), MemberError> {
     let file = MemberFile::read(dir).map_err(unusable(dir))?;
     Ok((stored_node(&RealDisk, dir)?, file))
@@ -132,7 +132,8 @@ fn unusable(dir: &Path) -> impl FnOnce(std::io::Error) -> MemberError {
     move |cause| MemberError::File { path, cause }
 }
 
-/// `None`: the server is alone. `port`: to ask other machines that are started at the same time.
+/// Returns `None` for a standalone server. `port` is used to poll other machines that start at the
+/// same time.
 pub async fn of(loaded: &Loaded, port: &Port<'_>) -> Result<Option<Member>, MemberError> {
     let config = &loaded.config;
     if config.role == Role::Gateway {
@@ -166,7 +167,8 @@ pub async fn of(loaded: &Loaded, port: &Port<'_>) -> Result<Option<Member>, Memb
                 before,
             } => {
                 join = found;
-                // With a key it has asked before, and the cluster knows the disk.
+                // If it has a key, it has tried to join before and the cluster already knows this
+                // disk.
                 replaces = replaces.or(before.filter(|_| file.is_none()));
             }
         }
@@ -182,7 +184,7 @@ pub async fn of(loaded: &Loaded, port: &Port<'_>) -> Result<Option<Member>, Memb
         true => {
             std::fs::create_dir_all(dir).map_err(unusable(dir))?;
             let lock = lock(&RealDisk, dir)?;
-            // Another start may just have ended.
+            // Another start may have just finished.
             (stored, file) = look(dir)?;
             Some(lock)
         }
@@ -232,7 +234,8 @@ fn check_cluster(
     }
 }
 
-/// The node of a cluster that a store is, whatever the settings say. `None`: it is alone. Changes nothing.
+/// The cluster membership recorded in a store, regardless of the settings. `None` for a standalone
+/// store. Changes nothing.
 pub fn stored(loaded: &Loaded, node: &StoredNode) -> Result<Option<Member>, MemberError> {
     let dir = &loaded.config.data_dir;
     let file = MemberFile::read(dir).map_err(unusable(dir))?;
@@ -240,10 +243,10 @@ pub fn stored(loaded: &Loaded, node: &StoredNode) -> Result<Option<Member>, Memb
     Ok(file.map(|file| resume(loaded, node, file, Presence::default())))
 }
 
-/// Goes on as the node that the disk is.
+/// Resumes as the node recorded on the disk.
 fn resume(loaded: &Loaded, node: &StoredNode, file: MemberFile, presence: Presence) -> Member {
     let disk = NodeKey::from_pem(&file.key).map_or_else(|_| Vec::new(), |key| key.name().to_vec());
-    // The others go on to use the address that they were told, also if this start names none.
+    // Other nodes keep using the previously advertised address, even if this start specifies none.
     let address = match presence.address.is_empty() {
         true => &node.address,
         false => &presence.address,
@@ -325,10 +328,10 @@ fn keep(file: &MemberFile, dir: &Path) -> Result<(), MemberError> {
     file.write(dir).map_err(unusable(dir))
 }
 
-/// The cluster that a server is to join.
+/// The cluster that a server should join.
 pub(super) struct Invited {
     pub token: JoinToken,
-    /// Of its nodes.
+    /// The addresses of its nodes.
     pub addresses: Vec<String>,
 }
 
@@ -348,13 +351,13 @@ impl Invited {
         })
     }
 
-    /// The address of this machine from which it reaches the cluster.
+    /// The local address that this machine uses to reach the cluster.
     pub(super) fn own_address(&self, port: u16) -> String {
         let own = self.addresses.iter().find_map(|one| own_address(one, port));
         own.unwrap_or_default()
     }
 
-    /// Asks one node after the other to let this server join, until one answers.
+    /// Sends a join request to each node in turn until one responds.
     pub(super) async fn ask(
         &self,
         key: &NodeKey,
@@ -385,7 +388,7 @@ impl Invited {
             }
             match failed {
                 Some(error) if tokio::time::Instant::now() > deadline => return Err(error),
-                Some(error) => tracing::info!(%error, "not in the cluster yet; asking again"),
+                Some(error) => tracing::info!(%error, "not in the cluster yet; retrying"),
                 None => {}
             }
             tokio::time::sleep(JOIN_RETRY_DELAY).await;
@@ -393,7 +396,7 @@ impl Invited {
     }
 }
 
-/// Asks the cluster for an id.
+/// Requests a node ID from the cluster.
 async fn join_with(
     join: &str,
     loaded: &Loaded,
@@ -407,7 +410,7 @@ async fn join_with(
     if matches!(invited.token.admits, Admits::Gateways { .. }) {
         return Err(TokenError::ForGateways.into());
     }
-    // The key names the disk, so it must be there before anybody hears of it.
+    // The key identifies the disk, so it must be stored before the cluster learns about it.
     let kept = file.and_then(|file| NodeKey::from_pem(&file.key).ok());
     let key = match kept {
         Some(key) => key,
@@ -442,14 +445,14 @@ async fn join_with(
     tracing::info!(
         node = joined.node,
         cluster = format!("{:032x}", joined.cluster),
-        "this node joins the cluster"
+        "this node is joining the cluster"
     );
     let member = admitted(joined, &key, presence, loaded);
     keep(&member.file, dir)?;
     Ok(member)
 }
 
-/// What the cluster's answer makes of this server.
+/// Builds this server's membership from the cluster's response.
 pub(super) fn admitted(
     joined: JoinReply,
     key: &NodeKey,
@@ -484,7 +487,7 @@ pub(super) fn admitted(
     }
 }
 
-/// The zone of a node that was not told one: its machine.
+/// Defaults a node's zone to its machine ID.
 fn or_machine(zone: String) -> String {
     if !zone.is_empty() {
         return zone;
@@ -512,7 +515,7 @@ mod tests {
     use crate::config::{Environment, load};
     use crate::serve::cluster::ClusterNode;
 
-    /// What a start with these settings is.
+    /// Determines the membership for a start with these settings.
     async fn start(dir: &Path, settings: &[(&str, &str)]) -> Result<Option<Member>, MemberError> {
         let dir = [("MINIKV_DATA_DIR", dir.to_str().unwrap())];
         let environment = Environment::of(&[&dir, settings].concat());
@@ -526,10 +529,10 @@ mod tests {
 
     const ADVERTISED: [(&str, &str); 1] = [("MINIKV_ADVERTISE_ADDR", "db-1.example:9102")];
 
-    /// After its first start a node needs no flags. Without them it must not listen on this machine only: the others would not reach
-    /// it any more.
+    /// After its first start a node needs no flags. It must not then fall back to loopback, where
+    /// the other nodes could not reach it.
     #[tokio::test]
-    async fn a_restarted_node_listens_where_the_others_look_for_it() {
+    async fn restarted_node_listens_on_its_advertised_port() {
         let dir = tempfile::tempdir().unwrap();
         let member = start(dir.path(), &ADVERTISED).await.unwrap().unwrap();
         let wanted: SocketAddr = "0.0.0.0:9102".parse().unwrap();
@@ -545,15 +548,16 @@ mod tests {
 
         let again = start(dir.path(), &[]).await.unwrap().unwrap();
         assert_eq!(again.listen.0, wanted);
-        assert_eq!(again.presence.address, "", "the others know it");
+        assert_eq!(again.presence.address, "", "the other nodes already know the address");
         let moved = [("MINIKV_ADVERTISE_ADDR", "db-1.example:9202")];
         let moved = start(dir.path(), &moved).await.unwrap().unwrap();
         assert_eq!(moved.listen.0.port(), 9202);
     }
 
-    /// Entries carry their leader's time. One that is an hour ahead would open object locks early.
+    /// Entries carry their leader's time. A leader that is an hour ahead would expire object locks
+    /// early.
     #[tokio::test]
-    async fn a_machine_with_a_wrong_clock_does_not_join() {
+    async fn machine_with_a_wrong_clock_cannot_join() {
         let dir = tempfile::tempdir().unwrap();
         let member = start(dir.path(), &ADVERTISED).await.unwrap().unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -584,9 +588,10 @@ mod tests {
         cluster.network.stop().await;
     }
 
-    /// It was stopped while it joined. Its cluster counts on this disk, so it must not found another one there.
+    /// The node was stopped while joining. Its cluster depends on this disk, so it must not found
+    /// another cluster on it.
     #[tokio::test]
-    async fn a_disk_that_a_cluster_has_admitted_begins_nothing_else() {
+    async fn disk_admitted_to_a_cluster_cannot_start_a_new_store() {
         let dir = tempfile::tempdir().unwrap();
         start(dir.path(), &ADVERTISED).await.unwrap();
         let founding = MemberFile::read(dir.path()).unwrap().unwrap();
@@ -605,7 +610,7 @@ mod tests {
 
     /// Two servers in one directory, for example two containers with one volume: the second must not replace the first one's key.
     #[tokio::test]
-    async fn a_start_in_a_directory_in_use_leaves_its_key_alone() {
+    async fn start_in_a_locked_directory_does_not_touch_its_key() {
         let dir = tempfile::tempdir().unwrap();
         let served = lock(&RealDisk, dir.path()).unwrap();
         let refused = start(dir.path(), &ADVERTISED).await.err().unwrap();

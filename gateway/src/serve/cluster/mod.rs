@@ -1,15 +1,16 @@
 //! The server as a node of a cluster.
 //!
 //! ```text
-//!   membership    is this server alone, does it found a cluster, join one, or belong to one?   member_file: its key and certificates
-//!   address       how nodes are named, and where this one listens for the others
-//!   desk          takes in new nodes and gateways that show a token (`token`);  gateway_tokens: those that were not revoked
-//!   gateway       this server as a gateway, which keeps nothing
+//!   membership    whether this server is standalone, founds a cluster, joins one or resumes;  member_file: its key and certificates
+//!   address       node IDs and addresses, and where this node listens for the others
+//!   desk          admits new nodes and gateways that present a token (`token`);  gateway_tokens: those that were not revoked
+//!   gateway       this server as a gateway, which stores nothing
 //!   ring          one key ring for all nodes
-//!   waiting       what clients are told while there is no majority
-//!   initial       machines that are started together become a cluster by themselves
+//!   waiting       the response to clients while there is no quorum
+//!   initial       machines that are started together form a cluster automatically
 //! ```
-//! Elsewhere: connections between nodes (the package `minikv-net`), everything that they agree on (`minikv_core`).
+//! Elsewhere: connections between nodes (the `minikv-net` package), all replicated state
+//! (`minikv_core`).
 
 pub mod address;
 pub mod desk;
@@ -46,10 +47,10 @@ use membership::Member;
 /// Certificates are valid for 90 days.
 const RENEWAL: Duration = Duration::from_secs(30 * 24 * 3600);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// After an error that somebody must mend: `node.pem` cannot be written, for example.
+/// After an error that an operator must fix, such as an unwritable `node.pem`.
 const LONG_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// This node's connections, and what it does for its cluster.
+/// This node's connections and cluster duties.
 pub struct ClusterNode {
     pub member: Member,
     pub network: Arc<Network>,
@@ -57,7 +58,8 @@ pub struct ClusterNode {
 }
 
 impl ClusterNode {
-    /// Listens for the other nodes. `None`: nobody dials a gateway.
+    /// Listens for the other nodes. `listener` is `None` for a gateway, which accepts no
+    /// connections from nodes.
     pub fn start(
         member: Member,
         listener: Option<tokio::net::TcpListener>,
@@ -134,7 +136,7 @@ impl ClusterNode {
         matches!(self.member.how, minikv_core::node::Cluster::Found(_))
     }
 
-    /// The store is open: new nodes are taken in, and the certificates are kept fresh from now on.
+    /// Call this once the store is open. Starts admitting new nodes and renewing certificates.
     pub fn open(&self, node: &Arc<Node>, config: &Config) {
         let renewal = node.kv().jobs().register("node-certificate");
         if self.is_gateway() {
@@ -174,7 +176,7 @@ enum KeeperError {
     Net(#[from] NetError),
     #[error("{0}")]
     File(#[from] std::io::Error),
-    #[error("node.pem is gone")]
+    #[error("node.pem is missing")]
     NoFile,
 }
 
@@ -218,7 +220,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// A CA that is there was made by an earlier start that nobody joined since.
+    /// Replaces any existing CA. It can only come from an earlier start that no node has joined
+    /// since.
     async fn publish_authority(&self, node: &Node, file: &MemberFile) -> Result<(), KeeperError> {
         let text = Bytes::from([&*file.authority, &*file.authority_key].concat());
         let kv = node.kv();

@@ -4,11 +4,12 @@
 //!   keyring.toml changes on a node (`minikv key add`) ── merged into group 0's ── every node writes its file, and decrypts with it
 //!                                                                                 └── after PROPAGATION: it encrypts with the new key
 //! ```
-//! A gateway reads the ring and keeps no file. A ring that the setting `keyring` names stays out of group 0: every node and gateway must
-//! be given it.
+//! A gateway reads the ring and keeps no file. A ring configured with the `keyring` setting is not
+//! stored in group 0, so it must be provided to every node and gateway.
 //!
 //! Always true:
-//! * a key encrypts nothing before a majority has it on disk. One lost disk loses no key;
+//! * a key is not used for encryption until a majority has it on disk, so losing one disk loses no
+//!   key;
 //! * keys are only ever added.
 
 use std::path::{Path, PathBuf};
@@ -23,7 +24,7 @@ use crate::ops::OpContext;
 use crate::serve::keyring::{self, FIRST_KEY, KeyringError, new_key};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// Every node has looked into group 0 by then.
+/// The time within which every node has read group 0.
 const PROPAGATION: Duration = Duration::from_secs(8);
 
 #[derive(Debug, thiserror::Error)]
@@ -32,17 +33,18 @@ pub enum SharedRingError {
     File(#[from] KeyringError),
     #[error("the cluster's key ring cannot be read: {0}")]
     Bad(#[from] RingError),
-    #[error("the cluster's key ring: {0}")]
+    #[error("cannot access the cluster's key ring: {0}")]
     Store(#[from] KvError),
-    #[error("the cluster's key ring changes too fast")]
+    #[error("too many concurrent changes to the cluster's key ring")]
     Busy,
     #[error(
-        "the cluster has no key ring of its own: its nodes are given a file, and this gateway needs the same one: --keyring FILE"
+        "the cluster has no key ring of its own: its nodes use a key ring file, and this gateway needs the same one: --keyring FILE"
     )]
     None,
 }
 
-/// The ring of the cluster, with all keys that this node had. On the disks of a majority when it returns, and in this node's file.
+/// Returns the cluster's ring, merged with this node's keys. On return, it is on a majority of
+/// disks and in this node's file.
 pub async fn share(kv: &Kv, data_dir: &Path) -> Result<KeyRing, SharedRingError> {
     let path = keyring::path(data_dir, None);
     for _ in 0..8 {
@@ -75,7 +77,7 @@ pub async fn share(kv: &Kv, data_dir: &Path) -> Result<KeyRing, SharedRingError>
     Err(SharedRingError::Busy)
 }
 
-/// The ring of the cluster, for a gateway.
+/// Reads the cluster's ring, for a gateway.
 pub async fn read(kv: &Kv) -> Result<KeyRing, SharedRingError> {
     let found = kv.secret(SharedSecret::KEYRING).await?;
     match found.revision {
@@ -84,8 +86,8 @@ pub async fn read(kv: &Kv) -> Result<KeyRing, SharedRingError> {
     }
 }
 
-/// What the file gets. `minikv key` may have added a key this moment: it stays there, and is used once the next round has taken it
-/// into group 0.
+/// The new content of the file. A key that `minikv key` has just added stays in the file, and is
+/// used once the next round has merged it into group 0.
 fn with_keys_of(shared: &KeyRing, file: Option<KeyRing>) -> KeyRing {
     let mut both = shared.clone();
     if let Some(file) = &file {
@@ -95,11 +97,11 @@ fn with_keys_of(shared: &KeyRing, file: Option<KeyRing>) -> KeyRing {
 }
 
 fn parse(text: &[u8]) -> Result<KeyRing, RingError> {
-    let text = std::str::from_utf8(text).map_err(|_| RingError::Form("no text".to_owned()))?;
+    let text = std::str::from_utf8(text).map_err(|_| RingError::Form("it is not valid UTF-8".to_owned()))?;
     KeyRing::parse(text)
 }
 
-/// Keeps file, group 0 and the running server in step. `data_dir`: a gateway has none.
+/// Keeps the file, group 0 and the running server in sync. `data_dir` is `None` for a gateway.
 pub async fn follow(kv: Kv, data_dir: Option<PathBuf>, ops: OpContext, mut used: KeyRing) {
     let job = kv.jobs().register("key-ring");
     loop {
@@ -113,7 +115,8 @@ pub async fn follow(kv: Kv, data_dir: Option<PathBuf>, ops: OpContext, mut used:
         }
         match shared {
             Ok(ring) if ring != used => {
-                // First all nodes read what the new keys encrypt, then each of them encrypts with them.
+                // All nodes must be able to decrypt with the new keys before any node encrypts with
+                // them.
                 ops.replace_ring(used.opening(&ring));
                 tokio::time::sleep(PROPAGATION).await;
                 tracing::info!("using the changed key ring");
@@ -135,9 +138,10 @@ mod tests {
 
     use super::*;
 
-    /// `minikv key add` may come between two looks at the file. Its key is kept, and encrypts nothing before group 0 has it.
+    /// `minikv key add` may run between two reads of the file. Its key is kept, but is not used
+    /// until group 0 has it.
     #[tokio::test]
-    async fn a_key_is_used_once_the_cluster_has_it() {
+    async fn key_is_used_only_once_the_cluster_has_it() {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::start(Env::real(), NodeOptions::new(dir.path().join("store")));
         let node = node.await.unwrap();

@@ -1,6 +1,7 @@
-//! Asks one node what it is.
+//! Queries the state of one node.
 //!
-//! The certificate of the other side is not checked: what is said is sealed with the root credentials, whoever listens.
+//! The peer's certificate is not verified. The response is encrypted with the root credentials, so
+//! it does not matter who is listening.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -39,12 +40,13 @@ pub struct Asker<'a> {
 }
 
 impl Asker<'_> {
-    /// Also returns the newest cluster version that the node reads. `Err`: why there is no answer, for people.
+    /// Also returns the newest cluster version that the node supports. The error is a
+    /// human-readable reason.
     pub async fn ask(&self, node: &str) -> Result<(Said, ClusterVersion), String> {
         match tokio::time::timeout(TIMEOUT, self.exchange(node)).await {
             Ok(Ok(said)) => Ok(said),
             Ok(Err(why)) => Err(format!("{node}: {why}")),
-            Err(_) => Err(format!("{node} does not answer")),
+            Err(_) => Err(format!("{node} is not responding")),
         }
     }
 
@@ -72,14 +74,14 @@ impl Asker<'_> {
                     let said = sealed::open(self.secret_key.expose(), &question, &reply.sealed)?;
                     Some((said, reply.reads()))
                 });
-                said.ok_or_else(|| "it has other root credentials, or is no node".to_owned())
+                said.ok_or_else(|| "it has different root credentials, or is not a minikv node".to_owned())
             }
             StatusCode::FORBIDDEN => Err(
-                "it refuses this node's root credentials, which must be the same everywhere"
+                "it rejects this node's root credentials, which must be the same on all nodes"
                     .to_owned(),
             ),
-            StatusCode::CONFLICT => Err("it is a store of its own".to_owned()),
-            status => Err(format!("it answers {status}")),
+            StatusCode::CONFLICT => Err("it is a standalone store".to_owned()),
+            status => Err(format!("it responded with {status}")),
         }
     }
 
@@ -121,7 +123,7 @@ where
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|cause| cause.to_string())?;
-    // Whoever sends or reads is told of its errors.
+    // Connection errors surface in the request or the body.
     tokio::spawn(connection);
     let answer = sender.send_request(request).await;
     let (head, body) = answer.map_err(|cause| cause.to_string())?.into_parts();
@@ -140,7 +142,7 @@ fn connector() -> Result<TlsConnector, String> {
     Ok(TlsConnector::from(Arc::new(config)))
 }
 
-/// See the head of this file.
+/// Accepts any certificate; see the module documentation.
 #[derive(Debug)]
 struct AnyCertificate;
 

@@ -1,16 +1,17 @@
-//! Machines that are started together, with the same settings, become one cluster: no token, no order (`initial-nodes`).
+//! Forms a cluster from machines that are started with the same settings, without a token and in
+//! any order (`initial-nodes`).
 //!
 //! ```text
-//!   an empty node asks all that are named ── one is in a cluster ──────────────> gets a token from it, and joins
-//!                                         ── all are there, and empty ─────────> the first by name begins the cluster
-//!                                         ── anything else ────────────────────> asks again
+//!   an empty node polls every listed node ── one is in a cluster ──────────────> gets a token from it, and joins
+//!                                         ── all are up and empty ─────────────> the first in sort order founds the cluster
+//!                                         ── anything else ────────────────────> polls again
 //! ```
 //! Always true:
-//! * a cluster is begun only when every node of the list has just said that it is empty. So one that has lost its disk joins the others
-//!   again, and waits for them if they are down;
-//! * whoever asks and whoever answers proves that it knows the root credentials, and what they say is sealed with them (`sealed`): the port
-//!   need not be encrypted;
-//! * a node that has a store does not ask.
+//! * a cluster is founded only when every listed node has just reported that it is empty. A node
+//!   that has lost its disk therefore rejoins the others, and waits for them if they are down;
+//! * both sides prove that they know the root credentials, and responses are encrypted with them
+//!   (`sealed`), so the port does not need TLS;
+//! * a node that has a store does not poll.
 //!
 //! Elsewhere: joining (`membership`), tokens (`desk`).
 
@@ -45,10 +46,10 @@ use crate::serve::tls::Tls;
 pub use sealed::seal;
 
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
-/// For those who ask at the moment at which this node has its answer.
+/// A grace period for requests that are in flight when this node reaches its decision.
 const LAST_ANSWERS: Duration = Duration::from_secs(1);
 
-/// Why machines that are started together do not become a cluster.
+/// Why machines that are started together cannot form a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum InitialError {
     #[error(
@@ -56,55 +57,58 @@ pub enum InitialError {
     )]
     Keys,
     #[error(
-        "with initial-nodes each node says how the others reach it: --advertise-addr HOST:9002"
+        "initial-nodes requires the address at which other nodes reach this one: --advertise-addr HOST:9002"
     )]
     Address,
     #[error(
-        "with initial-nodes tls = auto does not work, because each node would make a CA of its own: use --tls-cert and --tls-key"
+        "tls = auto does not work with initial-nodes, because each node would create its own CA: use --tls-cert and --tls-key"
     )]
     Tls,
     #[error(transparent)]
     Form(#[from] AddressError),
-    #[error("the HTTP port cannot answer the other nodes: {0}")]
+    #[error("cannot serve the other nodes on the HTTP port: {0}")]
     Port(std::io::Error),
 }
 
-/// The HTTP port, on which nodes ask each other.
+/// The HTTP port, on which nodes poll each other.
 pub struct Port<'a> {
     pub listener: &'a TcpListener,
     pub tls: Option<Tls>,
 }
 
-/// What a node says of itself.
+/// The state that a node reports.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Said {
-    /// It is empty. The number is that of this start, by which a node knows itself.
+    /// The node is empty. The number identifies this start, so that a node can recognize its own
+    /// response.
     Empty(u64),
     Member(Introduction),
 }
 
-/// Of a cluster that takes new nodes.
+/// The details needed to join an existing cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Introduction {
     pub token: String,
-    /// Of all nodes, by id.
+    /// The addresses of all nodes, by ID.
     pub nodes: BTreeMap<u64, String>,
 }
 
-/// What follows for this node.
+/// The decision for this node.
 #[derive(Debug)]
 pub enum Met {
-    /// All are empty, and this one is the first.
+    /// All nodes are empty, and this one is the first.
     Begin,
     Join {
         /// As in the setting `join`.
         join: Secret,
-        /// The node that had this one's address before. Its disk is gone, or this one would not be empty.
+        /// The node that previously had this address. Its disk must be lost, or this node would not
+        /// be empty.
         before: Option<u64>,
     },
 }
 
-/// `Err`: what it waits for. `said`: the answers, in an order that all nodes have.
+/// `said` holds the responses, in the same order on all nodes. The error says what this node is
+/// waiting for.
 fn decide(this: u64, address: &str, said: &[Result<Said, String>]) -> Result<Met, String> {
     let known = said.iter().flatten();
     let member = known.clone().find_map(|said| match said {
@@ -124,20 +128,20 @@ fn decide(this: u64, address: &str, said: &[Result<Said, String>]) -> Result<Met
     }
     match said.iter().position(|said| *said == Ok(Said::Empty(this))) {
         Some(0) => Ok(Met::Begin),
-        Some(_) => Err("the first of them begins the cluster".to_owned()),
+        Some(_) => Err("the first node in the list will found the cluster".to_owned()),
         None => {
-            Err("none of them is this server: the list must name its HTTP port, too".to_owned())
+            Err("none of them is this server: the list must also include this server's HTTP port".to_owned())
         }
     }
 }
 
-/// Waits until the nodes of the list are a cluster, or may become one.
+/// Waits until the listed nodes are a cluster or can form one.
 pub async fn meet(config: &Config, address: &str, port: &Port<'_>) -> Result<Met, InitialError> {
     let (met, _) = meet_with_version(config, address, port).await?;
     Ok(met)
 }
 
-/// As `meet`. Also returns the newest cluster version that all responding nodes read.
+/// Like `meet`, but also returns the newest cluster version that all responding nodes support.
 pub(super) async fn meet_with_version(
     config: &Config,
     address: &str,
@@ -156,7 +160,8 @@ pub(super) async fn meet_with_version(
     }
     let nodes = config.initial_nodes.iter().map(|node| parse_address(node));
     let mut nodes: Vec<String> = nodes.collect::<Result<_, _>>()?;
-    // Who is the first must not depend on how each of them writes the list: two would begin a cluster.
+    // Sort the list so that all nodes agree on which is first. Otherwise two could each found a
+    // cluster.
     nodes.sort();
     nodes.dedup();
     let this = random::u64();
@@ -199,13 +204,13 @@ pub(super) async fn meet_with_version(
     Ok(met)
 }
 
-/// Of the same port: connections go to whoever accepts.
+/// A second handle to the same port. Each connection goes to the handle that accepts it.
 fn second_handle(listener: &TcpListener) -> std::io::Result<TcpListener> {
     let second = listener.as_fd().try_clone_to_owned()?;
     TcpListener::from_std(std::net::TcpListener::from(second))
 }
 
-/// The HTTP port of a node that is in no cluster yet.
+/// The HTTP handler of a node that is not in a cluster yet.
 #[derive(Clone)]
 struct Answering {
     this: u64,
@@ -225,7 +230,7 @@ impl Handler for Answering {
                 Err(refused) => refused,
             },
             _ => {
-                let why = "This node waits for those with which it begins a cluster.";
+                let why = "This node is waiting for the other initial nodes to form a cluster.";
                 let code = StatusCode::SERVICE_UNAVAILABLE;
                 refusal("ServiceUnavailable", code, why).map(Body::new)
             }
@@ -245,7 +250,7 @@ impl Answering {
         match sealed {
             Some(sealed) => crate::http::answer(&Introduced::new(sealed)),
             None => {
-                let why = "The question cannot be read.";
+                let why = "The request body is invalid.";
                 refusal("InvalidRequest", StatusCode::BAD_REQUEST, why).map(Body::new)
             }
         }
@@ -264,12 +269,12 @@ mod tests {
     }
 
     fn silent() -> Result<Said, String> {
-        Err("b:9001 does not answer".to_owned())
+        Err("b:9001 is not responding".to_owned())
     }
 
-    /// A node that lost its disk while the others are down would otherwise begin a second store.
+    /// Otherwise a node that lost its disk while the others are down would found a second store.
     #[test]
-    fn a_cluster_begins_only_when_all_are_there_and_empty() {
+    fn cluster_is_founded_only_when_all_nodes_are_up_and_empty() {
         let decide = |said: &[Result<Said, String>]| decide(THIS, "a:9002", said);
         assert!(matches!(
             decide(&[empty(THIS), empty(1), empty(2)]),
@@ -287,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn who_finds_a_cluster_joins_it_in_its_old_place() {
+    fn node_that_finds_a_cluster_replaces_its_predecessor() {
         let cluster = Introduction {
             token: "T".to_owned(),
             nodes: [(1, "a:9002".to_owned()), (2, "b:9002".to_owned())].into(),

@@ -1,9 +1,10 @@
-//! Answers that only a holder of the root credentials can make, or read.
+//! Responses that only a holder of the root credentials can create or read.
 //!
 //! ```text
 //!   base64( salt 32 | AES-256-GCM(JSON) )        key: HMAC-SHA256(root secret key, purpose | question | salt)
 //! ```
-//! Always true: an answer opens for the question that it was made for, and for no other. So nobody can send an old one again.
+//! Always true: a response decrypts only for the challenge (`question`) that it was created for, so
+//! an old one cannot be replayed.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -18,7 +19,7 @@ use crate::object::encryption::keys::DataKey;
 const PURPOSE: &[u8] = b"minikv initial nodes 1\0";
 const SALT: usize = 32;
 
-/// Good for one answer.
+/// The key is used for a single response.
 fn key(secret: &str, question: &str, salt: &[u8]) -> LessSafeKey {
     let secret = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     let mut mac = hmac::Context::with_key(&secret);
@@ -44,7 +45,7 @@ pub fn seal(secret: &str, question: &str, said: &Said) -> Option<String> {
     Some(BASE64.encode([&salt[..], &text].concat()))
 }
 
-/// `None`: whoever said it does not know the secret, or was asked something else.
+/// Returns `None` if the sender does not know the secret or responded to a different challenge.
 pub fn open(secret: &str, question: &str, sealed: &str) -> Option<Said> {
     let mut sealed = BASE64.decode(sealed).ok()?;
     let (salt, text) = sealed.split_at_mut_checked(SALT)?;
@@ -59,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_opens_only_for_its_question_and_secret() {
+    fn response_decrypts_only_with_its_challenge_and_secret() {
         let said = Said::Empty(7);
         let sealed = seal("secret", "q1", &said).unwrap();
         assert_eq!(open("secret", "q1", &sealed), Some(said));
