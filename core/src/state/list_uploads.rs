@@ -27,7 +27,7 @@ pub fn page(
     let lines = match merge(&mut sources, &roll_up, request.max.clamp(1, 1000) as usize) {
         Ok(lines) => lines,
         Err(Stopped::Engine(error)) => return Err(error),
-        Err(Stopped::Undecided(_)) => return Err(damaged(b"", "uploads know no transactions")),
+        Err(Stopped::Undecided(_)) => return Err(damaged(b"", "an upload cannot have an intent")),
     };
     let items = lines.lines.into_iter().map(|line| match line {
         Line::Item(upload) => UploadsItem::Upload(upload),

@@ -1,11 +1,12 @@
-//! How many copies the cluster keeps of everything: a row of group 0.
+//! The cluster's replica count, stored in a row of group 0.
 //!
 //! ```text
 //!   nodes     1   2   3   4   5   6 ...
 //!   of 3      1   1   3   3   3   3
 //!   of 5      1   1   3   3   5   5
 //! ```
-//! Always true: a group has an odd number of copies. One more would survive no further loss.
+//! Always true: a group has an odd number of replicas. One more would not tolerate an additional
+//! failure.
 
 use bytes::Bytes;
 use minikv_proto::{entry as wire, row};
@@ -20,12 +21,12 @@ use crate::engine::{EngineError, View};
 const TABLE: u8 = cluster_version::TABLE;
 const KEY: &[u8] = b"replicas";
 
-/// See the head of this file.
+/// See the file header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Replicas {
-    /// Once there are as many nodes.
+    /// The replica count once there are enough nodes.
     pub wanted: usize,
-    /// Of the row. 0: there is none.
+    /// The row's revision, or 0 if it does not exist.
     pub revision: u64,
 }
 
@@ -39,7 +40,7 @@ impl Default for Replicas {
 }
 
 impl Replicas {
-    /// With fewer copies no node may fail.
+    /// With fewer replicas, no node failure is tolerated.
     pub const LEAST: usize = 3;
 
     pub fn read(view: &dyn View) -> Result<Replicas, EngineError> {
@@ -53,13 +54,14 @@ impl Replicas {
         })
     }
 
-    /// Copies of a group in a cluster with so many nodes.
+    /// The replica count of a group in a cluster of `nodes` nodes.
     pub fn on(self, nodes: usize) -> usize {
         let most = self.wanted.min(nodes).max(1);
         most - (most + 1) % 2
     }
 
-    /// The entry that writes another number. It changes nothing if somebody else has changed the row meanwhile.
+    /// The entry that sets a new replica count. It changes nothing if the row has changed
+    /// meanwhile.
     pub fn change(self, wanted: usize) -> Body {
         let row = row::Replicas {
             wanted: wanted as u32,
@@ -78,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_has_as_many_copies_as_its_nodes_allow() {
+    fn replica_count_is_limited_by_the_node_count() {
         let on = |wanted| {
             let replicas = Replicas {
                 wanted,

@@ -1,9 +1,11 @@
-//! What changes in the rows of a backup when they become a new cluster of one node. Pure.
+//! Rewrites the rows of a backup for a new single-node cluster. Pure.
 //!
 //! Always true:
-//! * objects, buckets, users and quotas stay as they are, byte for byte;
-//! * nothing names a node of the old cluster, and none of its certificates and tokens lets anybody in;
-//! * ids, revisions and tokens of the feed that the old cluster gave out after the backup are not given out again.
+//! * objects, buckets, users and quotas are unchanged, byte for byte;
+//! * nothing refers to a node of the old cluster, and none of its certificates or tokens grants
+//!   access;
+//! * IDs, revisions and feed tokens that the old cluster issued after the backup are not issued
+//!   again.
 
 use bytes::Bytes;
 use minikv_proto::row;
@@ -23,7 +25,7 @@ pub(crate) struct NewCluster {
 }
 
 impl NewCluster {
-    /// What becomes of a row. `None`: it is left out.
+    /// Rewrites a row. `None` drops it.
     pub(crate) fn row(&self, key: &Bytes, row: Bytes) -> Result<Option<Bytes>, EngineError> {
         let is_in = |range: KeyRange| range.from <= key && *key < range.to;
         if key[..] < keys::GROUP_SPACE.to_be_bytes()[..] {
@@ -70,7 +72,7 @@ impl NewCluster {
         }
     }
 
-    /// Rows that a group gets besides.
+    /// The additional rows that a group gets.
     pub(crate) fn own_rows(&self, group: GroupId) -> Vec<(Bytes, Option<Bytes>)> {
         if group != GroupId::DIRECTORY {
             return Vec::new();

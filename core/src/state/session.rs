@@ -8,7 +8,7 @@
 //!                        lowest                                      highest
 //! ```
 //! Always true:
-//! * A sequence has at most one final result, and every further delivery is answered with it.
+//! * A sequence has at most one final result, which every further delivery returns.
 //! * A command with a closed sequence or an unknown session changes nothing. Whether it was applied before stays unknown.
 //! * A `TryAgain` leaves no result: the same sequence may be delivered again, and be decided then.
 
@@ -23,20 +23,20 @@ use crate::state::ledger::{damaged, decode};
 
 /// Sequences that a session may have open at a time. A gateway that has used them all waits.
 pub const WINDOW: u64 = 4096;
-/// Results that one command may delete. It leaves one, so the number of results does not grow.
+/// Results that one command may delete. It adds one, so the number of results does not grow.
 const MAX_DELETED_PER_COMMAND: u64 = 32;
 /// Sessions that one entry may end.
 const MAX_ENDED: usize = 20;
-/// Results that it may delete.
+/// Results that such an entry may delete.
 const MAX_RESULTS: usize = 300;
 
 /// Whether a command may be applied.
 pub(super) enum Admission {
-    /// It was applied before, with this answer.
+    /// It was applied before, with this result.
     AppliedBefore(Answer),
     /// Not now.
     TryAgain(TryAgain),
-    /// Yes. `keep_result` takes its answer.
+    /// Yes. Pass its result to `keep_result`.
     New(row::Session),
 }
 
@@ -64,7 +64,7 @@ impl Applying<'_> {
         Ok(Admission::New(session))
     }
 
-    /// Keeps a final answer, and deletes some of those that nobody will ask for any more.
+    /// Stores a final result, and deletes some results of closed sequences.
     pub fn keep_result(
         &mut self,
         command: &wire::Command,

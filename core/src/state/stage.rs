@@ -1,8 +1,9 @@
-//! Stages: room is reserved and chunks may be written, but nothing is visible yet. Claims are in `placement`.
+//! Stages: quota is reserved and chunks may be written, but nothing is visible yet. Claims are in
+//! `placement`.
 //!
 //! Always true:
 //! * A claim applies only to an open stage, so a late one changes nothing and no tombstone is needed.
-//! * A stage ends with its claim, with the final refusal of its claim, or with an abandon.
+//! * A stage ends with its claim, with the final rejection of its claim, or by being abandoned.
 
 use minikv_proto::{entry as wire, row};
 
@@ -28,7 +29,7 @@ impl Applying<'_> {
             return Err(unsupported("a stage of this size"));
         }
         if open.upload.is_empty() {
-            // Only an early hint: the claim decides. An intent that lies here now may be gone by then.
+            // Only an early check: the claim decides. An intent on the key now may be gone by then.
             let current = self.current_row(&place)?;
             if current.intent.is_none() {
                 conditions::check(open.conditions.as_ref(), current.version.as_ref())?;
@@ -52,7 +53,7 @@ impl Applying<'_> {
         Ok(Done::Stage(id))
     }
 
-    /// Reserves more room for a stage whose length nobody declared. Never less.
+    /// Increases the reservation of a stage without a declared length. Never decreases it.
     pub fn extend_stage(&mut self, extend: &wire::ExtendStage) -> Result<Done, Stop> {
         let place = self.place(extend.target.as_ref())?;
         let id = StageId::of_row(extend.stage.as_ref())?;
@@ -88,7 +89,7 @@ impl Applying<'_> {
         Ok(Done::Nothing)
     }
 
-    /// Ends the stage of a claim that was refused for good, if it is a stage of this key.
+    /// Ends the stage of a claim that was finally rejected, if the stage belongs to this key.
     pub fn end_refused_stage(
         &mut self,
         target: Option<&wire::Target>,

@@ -1,8 +1,9 @@
 //! Tags may change while the version stays the same.
 //!
-//! Always true: the bytes, ETag, time and id of the version do not change. What gets the tags is the version that is newest (or
-//! named) when the entry is applied, so an overwrite on its way cannot get the tags meant for its predecessor. Who changes a part of
-//! them says what they were; if that is no longer true, nothing changes.
+//! Always true: the version's data, ETag, time and ID do not change. The tags go to the version
+//! that is newest (or specified) when the entry is applied, so an overwrite in flight cannot get
+//! the tags meant for its predecessor. A partial update includes the tags that it read; if they
+//! have changed since, nothing happens.
 
 use minikv_proto::{entry as wire, row};
 

@@ -31,7 +31,7 @@ pub fn bucket_by_id(view: &dyn View, id: BucketId) -> Result<Option<Bucket>, Eng
     bucket_by_name(view, &name.name)
 }
 
-/// The facts of a bucket as the directory has them, for `SetFacts`.
+/// The directory's copy of the bucket state, for `SetFacts`.
 pub fn facts_to_push(view: &dyn View, id: BucketId) -> Result<Option<row::Facts>, EngineError> {
     let Some(name) = row::<row::BucketName>(view, &keys::bucket_name(id))? else {
         return Ok(None);
@@ -51,7 +51,7 @@ pub fn facts_to_push(view: &dyn View, id: BucketId) -> Result<Option<row::Facts>
     }))
 }
 
-/// By name, from the first one after `after`.
+/// Buckets sorted by their names, starting after `after`.
 pub fn buckets<'a>(
     view: &'a dyn View,
     after: &str,
@@ -72,7 +72,8 @@ pub fn closing(view: &dyn View, name: &str) -> Result<Option<TxnRef>, EngineErro
     sound(&key, txn.as_ref().map(TxnRef::of_row).transpose())
 }
 
-/// Changes of facts that some groups have not confirmed yet: bucket, epoch, groups that have.
+/// Bucket state changes that some groups have not confirmed yet: the bucket, the epoch, and the
+/// groups that have confirmed.
 pub fn pushes(view: &dyn View) -> Result<Vec<(BucketId, u64, Vec<GroupId>)>, EngineError> {
     let push = |key: &Bytes, push: row::Push| {
         let confirmed = push
@@ -154,17 +155,17 @@ pub fn placements(view: &dyn View) -> Result<Vec<(GroupId, row::Placement)>, Eng
     .collect()
 }
 
-/// In the order of vshards.
+/// The shard map, in shard order.
 pub fn vshard_homes(view: &dyn View) -> Result<Vec<row::VshardHome>, EngineError> {
     rows(view, keys::vshard_homes(), |_, home| Some(home)).collect()
 }
 
-/// The limit of an account and its last deal. Without a row: no limit, and epoch 0.
+/// An account's quota and its last allocation. A missing row means no quota, and epoch 0.
 pub fn deal(view: &dyn View, account: AccountId) -> Result<row::Deal, EngineError> {
     Ok(row(view, &keys::deal(account))?.unwrap_or_default())
 }
 
-/// Whether there is or was any limit.
+/// Whether any account has or had a quota.
 pub fn has_deals(view: &dyn View) -> Result<bool, EngineError> {
     let mut deals = rows(view, keys::deals(), |key, deal: row::Deal| {
         Some((keys::parse_deal(key)?, deal))

@@ -1,4 +1,5 @@
-//! Reads of a group's own rows: vshards, members, missing copies, sessions, facts, usage, transactions.
+//! Reads of a group's own rows: shards, members, missing copies, sessions, bucket state, usage,
+//! transactions.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,7 +21,7 @@ pub fn incarnation(view: &dyn View) -> Result<Option<u32>, EngineError> {
     Ok(row::<row::Group>(view, &keys::the_group())?.map(|group| group.incarnation))
 }
 
-/// A vshard that the group owns.
+/// A shard that the group owns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OwnedVshard {
     pub vshard: VShard,
@@ -30,7 +31,7 @@ pub struct OwnedVshard {
     pub frozen: bool,
 }
 
-/// The vshards that the group owns, ascending.
+/// The shards that the group owns, ascending.
 pub fn vshards(view: &dyn View) -> Result<Vec<OwnedVshard>, EngineError> {
     let owned = |key: &Bytes, row: row::Vshard| {
         let frozen = row.state != row::VshardState::VshardOwned as i32;
@@ -53,28 +54,29 @@ pub fn vshard(view: &dyn View, vshard: VShard) -> Result<Option<OwnedVshard>, En
     }))
 }
 
-/// Who keeps the group's chunks.
+/// The members that store the group's chunks.
 pub fn members(view: &dyn View) -> Result<Vec<row::Member>, EngineError> {
     Ok(row::<row::Members>(view, &keys::members())?
         .unwrap_or_default()
         .members)
 }
 
-/// The entry since which this node has been a member or learner without a break: its life. 0: it is neither.
+/// The index since which this node has continuously been a member or learner (its life). 0 if it is
+/// neither.
 pub fn member_since(view: &dyn View, node: u64) -> Result<u64, EngineError> {
     let members = members(view)?;
     let member = members.iter().find(|member| member.node == node);
     Ok(member.map_or(0, |member| member.since_index))
 }
 
-/// Chunks of which members lack copies: stage, first chunk, and who lacks them.
+/// The list of missing copies: stage, first chunk, and the members that lack the chunks.
 pub fn missing_copies(
     view: &dyn View,
 ) -> impl Iterator<Item = Result<(StageId, u32, row::Short), EngineError>> + '_ {
     missing_copies_after(view, None)
 }
 
-/// The items behind `after` (`None`: all), in the order of the list.
+/// The items after `after` (`None`: all), in list order.
 pub fn missing_copies_after(
     view: &dyn View,
     after: Option<(StageId, u32)>,
@@ -163,12 +165,13 @@ pub fn timers_after(
     })
 }
 
-/// Whether a timer is still there: nobody has renewed, written or deleted its key since.
+/// Whether a timer still exists, which means that its key has not been renewed, written or deleted
+/// since.
 pub fn has_timer(view: &dyn View, name: row::TimerName) -> Result<bool, EngineError> {
     Ok(view.get(&keys::timer(name.index, name.ordinal))?.is_some())
 }
 
-/// What apply knows of a bucket.
+/// The bucket state, as apply sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Facts {
     pub bucket: BucketId,
@@ -194,19 +197,19 @@ pub fn facts(view: &dyn View, bucket: BucketId) -> Result<Option<Facts>, EngineE
     }))
 }
 
-/// What a bucket uses in this group.
+/// A bucket's usage in this group.
 pub fn bucket_usage(view: &dyn View, bucket: BucketId) -> Result<row::Usage, EngineError> {
     let row: Option<row::Bucket> = row(view, &keys::bucket(bucket))?;
     Ok(row.and_then(|row| row.usage).unwrap_or_default())
 }
 
-/// What a tenant uses in this group.
+/// A tenant's usage in this group.
 pub fn tenant_usage(view: &dyn View, tenant: TenantId) -> Result<row::Usage, EngineError> {
     let row: Option<row::Tenant> = row(view, &keys::tenant(tenant))?;
     Ok(row.and_then(|row| row.usage).unwrap_or_default())
 }
 
-/// What all buckets use in this group.
+/// The usage of each bucket in this group.
 pub fn usages(view: &dyn View) -> Result<Vec<(BucketId, row::Usage)>, EngineError> {
     let usage = |key: &Bytes, row: row::Bucket| {
         Some((keys::parse_bucket(key)?, row.usage.unwrap_or_default()))
@@ -214,7 +217,7 @@ pub fn usages(view: &dyn View) -> Result<Vec<(BucketId, row::Usage)>, EngineErro
     rows(view, keys::buckets(), usage).collect()
 }
 
-/// What an account may take in this group, and what it uses here. `None`: it was never limited.
+/// An account's quota share and usage in this group. The share is `None` if it never had a quota.
 pub fn account(
     view: &dyn View,
     account: AccountId,
@@ -232,7 +235,7 @@ pub fn account(
     Ok((account, usage.unwrap_or_default()))
 }
 
-/// The accounts of which this group takes nothing until a share comes.
+/// The accounts for which this group is waiting for a quota share.
 pub fn closed_accounts(view: &dyn View) -> Result<Vec<AccountId>, EngineError> {
     let is_closed = |account: Option<row::Account>| account.is_some_and(|account| !account.open);
     let buckets = rows(view, keys::buckets(), |key, row: row::Bucket| {
@@ -255,7 +258,7 @@ pub fn closed_accounts(view: &dyn View) -> Result<Vec<AccountId>, EngineError> {
     closed.collect()
 }
 
-/// Whether an account has this much room left in this group.
+/// Whether an account's remaining share in this group covers `needs`.
 pub fn holds(account: &row::Account, needs: Room) -> bool {
     let has = |limited: bool, left: i64, needs: u64| {
         !limited || u64::try_from(left).is_ok_and(|left| needs <= left)
@@ -265,7 +268,7 @@ pub fn holds(account: &row::Account, needs: Room) -> bool {
         && has(account.objects_limited, account.objects, needs.objects)
 }
 
-/// What all tenants use in this group.
+/// The usage of each tenant in this group.
 pub fn tenant_usages(view: &dyn View) -> Result<Vec<(TenantId, row::Usage)>, EngineError> {
     let usage = |key: &Bytes, row: row::Tenant| {
         Some((keys::parse_tenant(key)?, row.usage.unwrap_or_default()))
@@ -273,7 +276,7 @@ pub fn tenant_usages(view: &dyn View) -> Result<Vec<(TenantId, row::Usage)>, Eng
     rows(view, keys::tenants(), usage).collect()
 }
 
-/// Deleted buckets of which open uploads, or parts of ended ones, are left.
+/// Deleted buckets that still have open uploads, or parts of ended ones.
 pub fn deleted_buckets_in_use(view: &dyn View) -> Result<Vec<BucketId>, EngineError> {
     let mut found = Vec::new();
     for row in rows(view, keys::buckets(), |key, row: row::Bucket| {

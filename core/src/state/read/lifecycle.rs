@@ -1,5 +1,5 @@
-//! The versions of a bucket in one vshard, page by page, each with its rank among the versions of its key. A group's leader reads
-//! them to find what is due by the bucket's lifecycle rules.
+//! Pages through a bucket's versions in one shard, each with its rank among the versions of its
+//! key. A group's leader reads them to find those that are due under the bucket's lifecycle rules.
 //!
 //! Always true:
 //! * A page ends after a bounded number of rows, within a key if it must. The next page continues right there.
@@ -14,7 +14,7 @@ use crate::state::keys::{self, KeyRange, UploadName};
 use crate::state::ledger::{damaged, decode};
 use crate::types::lifecycle::{Rank, StoredVersion};
 
-/// How far the pages of one prefix have come.
+/// The position of a scan of one prefix.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LifecyclePosition {
     /// Past all versions of this key.
@@ -142,7 +142,7 @@ pub fn lifecycle_page(
 
 /// Shows the older versions of a key, newer ones first.
 struct OlderVersions {
-    /// Since when the next one has not been the newest.
+    /// When the next version became noncurrent.
     since_ms: u64,
     /// Versions with content between the next one and the newest.
     newer: u32,

@@ -1,8 +1,9 @@
-//! Typed reads of a view: what readers, leaders and sweepers ask of a group's state.
+//! Typed reads of a group's state, for readers, leaders and sweepers.
 //!
 //! Always true:
 //! * A row that cannot be decoded is damage, never "absent".
-//! * A key under an undecided intent gets no answer: the caller asks for the transaction's decision and looks again.
+//! * A key with an undecided intent yields no result: the caller fetches the transaction's decision
+//!   and reads again.
 
 mod changes;
 mod directory;
@@ -33,15 +34,15 @@ use crate::engine::{EngineError, View};
 use crate::ids::TxnId;
 use crate::types::content::Malformed;
 
-/// What the records of transactions say whose intents a reader met (`txn::resolver` asks them). One without a record is not in
-/// here: it is resolved, and the reader looks again.
+/// The states of the transactions whose intents a reader has found, as fetched by `txn::resolver`.
+/// A transaction without a record is not included: it is resolved, and the reader reads again.
 pub type Decisions = BTreeMap<TxnId, TxnState>;
 
-/// The answer to a read of something that a transaction may be about to change.
+/// The result of reading data that a transaction may be about to change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Lookup<T> {
     Known(T),
-    /// Learn what these transactions decided, then look again.
+    /// Fetch the decisions of these transactions, then read again.
     Undecided(Vec<TxnRef>),
 }
 
@@ -49,7 +50,7 @@ fn row<M: Message + Default>(view: &dyn View, key: &Bytes) -> Result<Option<M>, 
     view.get(key)?.map(|row| decode(key, row)).transpose()
 }
 
-/// For what was parsed from a row: if it makes no sense, the row is damaged.
+/// For a value parsed from a row: if it is malformed, the row is damaged.
 fn sound<T>(key: &[u8], parsed: Result<T, Malformed>) -> Result<T, EngineError> {
     parsed.map_err(|malformed| damaged(key, malformed.0))
 }
@@ -63,6 +64,6 @@ fn rows<'a, M: Message + Default, T: 'a>(
     view.scan(&range.from, &range.to).map(move |found| {
         let (key, row) = found?;
         let message = decode(&key, row)?;
-        make(&key, message).ok_or_else(|| damaged(&key, "a row that makes no sense"))
+        make(&key, message).ok_or_else(|| damaged(&key, "a malformed row"))
     })
 }

@@ -1,4 +1,4 @@
-//! Versions of a key, as readers see them while transactions are under way.
+//! The versions of a key, as readers see them while transactions are in progress.
 
 use bytes::Bytes;
 use minikv_proto::row;
@@ -12,7 +12,7 @@ use crate::state::timer::ttl_of_row;
 use crate::types::content::{Content, Malformed};
 use crate::types::{Lock, NewVersion, Version, VersionSelector};
 
-/// `ttl_ms`: of the newest version of the key.
+/// `ttl_ms` is the TTL of the key's newest version.
 pub(in crate::state) fn version_of_row(
     vshard: VShard,
     bucket: BucketId,
@@ -43,11 +43,11 @@ pub(in crate::state) fn version_of_row(
     })
 }
 
-/// What a reader sees under a key.
+/// The visible state of a key.
 pub(in crate::state) struct Visible {
     /// Newest first: the newest version, and the one before it if a committed intent has not been applied yet.
     pub newest: Vec<row::Version>,
-    /// Time to live of the newest version. 0: for ever.
+    /// The TTL of the newest version, or 0 for no TTL.
     pub ttl_ms: u64,
     /// An older version that a committed intent has replaced.
     pub replaced_seq: Option<u64>,
@@ -55,7 +55,8 @@ pub(in crate::state) struct Visible {
     pub null_seq: u64,
 }
 
-/// What a reader sees of a `current` row. An undecided transaction has not happened: the reader takes the old value.
+/// The visible state of a `current` row. For an undecided transaction, the reader sees the old
+/// value.
 pub(in crate::state) fn visible(
     row_key: &[u8],
     current: row::Current,
@@ -98,7 +99,7 @@ pub(in crate::state) fn visible(
     Ok(Lookup::Known(seen))
 }
 
-/// A version of a key, which may be a delete marker. `None`: there is none.
+/// A version of a key, which may be a delete marker. `None` if it does not exist.
 pub fn version(
     view: &dyn View,
     bucket: BucketId,

@@ -14,7 +14,7 @@ use crate::types::content::{self, ChunkRun, Content};
 pub struct OpenStage {
     pub vshard: VShard,
     pub id: StageId,
-    /// Who opened it.
+    /// The principal that opened it.
     pub principal: Bytes,
     /// Bytes charged while it is open.
     pub reserved: u64,
@@ -62,7 +62,7 @@ pub struct FreeItem {
     pub content: Content,
 }
 
-/// Oldest first, beginning with what the entry at `index` freed.
+/// The free list, oldest first, starting with the items that the entry at `index` freed.
 pub fn free_list(
     view: &dyn View,
     index: u64,
@@ -126,7 +126,8 @@ pub enum Reference {
     FreePayload(PayloadId),
 }
 
-/// Visits the references of all rows of a vshard. A payload in several pieces comes more than once.
+/// Visits the references of all rows of a shard. A payload in several pieces is visited more than
+/// once.
 pub fn references_of_vshard(
     view: &dyn View,
     vshard: VShard,
@@ -140,7 +141,7 @@ pub fn references_of_vshard(
     Ok(())
 }
 
-/// The same for all vshards of a group, in one scan.
+/// The same for all shards of a group, in one scan.
 pub fn references_of_all_vshards(
     view: &dyn View,
     visit: &mut dyn FnMut(Reference),
@@ -154,7 +155,7 @@ pub fn references_of_all_vshards(
     Ok(())
 }
 
-/// Visits the references of one row of a vshard.
+/// Visits the references of one row of a shard.
 pub fn references_of_row(
     vshard: VShard,
     key: &Bytes,
@@ -209,7 +210,8 @@ pub fn contents_of_row(key: &Bytes, row: Bytes) -> Result<Vec<StoredContent>, En
     }
 }
 
-/// Bucket and key of the object whose content a row names. `None`: the content is given up, or it is no such row.
+/// The bucket and key of the object whose content a row references. `None` if the content was
+/// freed, or for other kinds of rows.
 pub fn object_of_row(
     view: &dyn View,
     vshard: VShard,

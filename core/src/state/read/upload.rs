@@ -18,11 +18,11 @@ pub struct UploadState {
     pub upload: Upload,
     /// Raised by every part.
     pub counter: u64,
-    /// Then Complete gives the same answer again.
+    /// If set, repeating Complete returns the same result.
     pub is_completed: bool,
 }
 
-/// Whether a key of this group has the upload, and may get parts of it.
+/// Whether the upload is open in this group, so that it can receive parts.
 pub fn is_upload_open(view: &dyn View, id: UploadId) -> Result<bool, EngineError> {
     let Some(name) = id.open() else {
         return Ok(false);
@@ -36,7 +36,7 @@ pub fn is_upload_open(view: &dyn View, id: UploadId) -> Result<bool, EngineError
     Ok(false)
 }
 
-/// `None`: there is none, or it was aborted.
+/// `None` if the upload does not exist or was aborted.
 pub fn upload(
     view: &dyn View,
     bucket: BucketId,
@@ -125,7 +125,7 @@ pub struct OpenUpload {
     pub created_ms: u64,
 }
 
-/// The open uploads of a vshard, by bucket.
+/// The open uploads of a shard, by bucket.
 pub fn open_uploads(
     view: &dyn View,
     vshard: VShard,
@@ -198,10 +198,10 @@ pub fn parts_of_version(
     Ok(found)
 }
 
-/// Visits the rows of listed parts until `visit` answers false. A missing one is damage.
+/// Visits the rows of listed parts until `visit` returns false. A missing part is damage.
 ///
-/// It is one scan, whatever lies between the listed parts: unlisted parts are deleted soon, and for a remote group each scan is a
-/// request to another node.
+/// Uses one scan, even across unlisted parts: those are deleted soon, and for a remote group each
+/// scan is a request to another node.
 fn each_listed(
     view: &dyn View,
     vshard: VShard,

@@ -1,4 +1,5 @@
-//! What has come of age goes, unless it has become something else; and a walk sees every version once.
+//! Lifecycle expiration: a due version is removed unless it has changed, and a scan sees every
+//! version once.
 
 use bytes::Bytes;
 use minikv_proto::entry::{self as wire, expire::What};
@@ -24,7 +25,7 @@ fn body(w: &World, b: BucketId, key: &str, what: What, newer: u32) -> Body {
     })
 }
 
-/// Whether anything went.
+/// Returns whether anything was removed.
 fn expire(w: &mut World, b: BucketId, key: &str, what: What, newer: u32) -> bool {
     let body = body(w, b, key, what, newer);
     let went = match w.done(body) {
@@ -40,7 +41,7 @@ fn newest(w: &World, b: BucketId, key: &str) -> What {
 }
 
 #[test]
-fn an_object_that_has_come_of_age_goes_as_if_it_were_deleted() {
+fn expiration_has_the_same_effect_as_a_delete() {
     for (versioning, id) in [
         (Versioning::Off, 1),
         (Versioning::Enabled, 2),
@@ -54,16 +55,16 @@ fn an_object_that_has_come_of_age_goes_as_if_it_were_deleted() {
         deleted.delete(b, "k");
         assert!(expire(&mut w, b, "k", what.clone(), 0));
         assert_eq!(w.rows.0, deleted.rows.0, "{versioning:?}");
-        // A leader that did not hear the answer proposes it again.
+        // A leader that did not get the result proposes it again.
         let before = w.rows.clone();
         assert!(!expire(&mut w, b, "k", what, 0));
-        assert!(w.rows == before, "twice is once");
+        assert!(w.rows == before, "a repeat changes nothing");
     }
 }
 
-/// Whatever comes between the look and the entry wins.
+/// Any write between the scan and the entry wins.
 #[test]
-fn a_write_that_came_first_wins() {
+fn earlier_write_wins_over_expiration() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     w.put(b, "k", "v1");
@@ -90,7 +91,7 @@ fn a_write_that_came_first_wins() {
 }
 
 #[test]
-fn a_noncurrent_version_goes_and_one_that_rose_stays() {
+fn noncurrent_version_expires_unless_it_became_the_newest() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let ids: Vec<VersionId> = ["1", "2", "3"].map(|data| w.put(b, "k", data).id).into();
@@ -102,7 +103,7 @@ fn a_noncurrent_version_goes_and_one_that_rose_stays() {
     assert!(expire(&mut w, b, "k", What::Noncurrent(at(0)), 0));
     assert!(
         !expire(&mut w, b, "k", What::Noncurrent(at(0)), 0),
-        "twice is once"
+        "a repeat changes nothing"
     );
     w.done(Body::DeleteVersion(wire::DeleteVersion {
         bypass_governance: false,
@@ -112,18 +113,19 @@ fn a_noncurrent_version_goes_and_one_that_rose_stays() {
     }));
     assert!(
         !expire(&mut w, b, "k", What::Noncurrent(at(1)), 0),
-        "it rose"
+        "it became the newest"
     );
     assert!(
         !expire(&mut w, b, "k", What::LoneMarker(at(1)), 0),
-        "it is no marker"
+        "it is not a marker"
     );
     assert_eq!(w.get(b, "k").unwrap().new.etag, "2");
 }
 
-/// The versions that a rule keeps are counted when the entry is applied: somebody may have deleted some since.
+/// The versions that a rule retains are counted when the entry is applied, because some may have
+/// been deleted since the scan.
 #[test]
-fn so_many_newer_versions_are_kept_as_the_rule_says() {
+fn rule_retains_the_configured_number_of_newer_versions() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let first = w.put(b, "k", "1").id;
@@ -148,7 +150,7 @@ fn so_many_newer_versions_are_kept_as_the_rule_says() {
 }
 
 #[test]
-fn a_marker_goes_only_while_it_hides_nothing() {
+fn delete_marker_expires_only_while_it_hides_nothing() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let version = w.put(b, "k", "1").id;
@@ -169,14 +171,14 @@ fn a_marker_goes_only_while_it_hides_nothing() {
     written.put(b, "k", "2");
     assert!(
         !expire(&mut written, b, "k", what.clone(), 0),
-        "it was written over"
+        "it was overwritten"
     );
     assert!(expire(&mut w, b, "k", what, 0));
     assert!(w.get(b, "k").is_none());
 }
 
 #[test]
-fn an_upload_is_aborted_only_while_it_is_open() {
+fn upload_is_aborted_only_while_it_is_open() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let what = |id: UploadId| What::Upload(name_of(id));
@@ -194,7 +196,7 @@ fn an_upload_is_aborted_only_while_it_is_open() {
     w.check();
 }
 
-/// All that a walk in pages of at most `rows` shows: key, sequence, rank.
+/// The key, sequence and rank of every version that a scan in pages of at most `rows` returns.
 fn walk(w: &World, b: BucketId, prefix: &str, rows: usize) -> Vec<(String, u64, Rank)> {
     let mut seen = Vec::new();
     for vshard in (0..=255).map(VShard) {
@@ -224,7 +226,7 @@ fn walk(w: &World, b: BucketId, prefix: &str, rows: usize) -> Vec<(String, u64, 
     seen
 }
 
-/// What the listing of versions says of the same.
+/// The same, computed from a version listing.
 fn listed(w: &World, b: BucketId, prefix: &str) -> Vec<(String, u64, Rank)> {
     let request = ListRequest {
         prefix: Bytes::copy_from_slice(prefix.as_bytes()),
@@ -268,9 +270,9 @@ fn listed(w: &World, b: BucketId, prefix: &str) -> Vec<(String, u64, Rank)> {
     ranks
 }
 
-/// A page may end anywhere, within a key with many versions too: nothing is left out, nothing comes twice.
+/// A page may end anywhere, even within a key with many versions. Nothing is skipped or repeated.
 #[test]
-fn a_walk_in_small_pages_sees_what_a_listing_sees() {
+fn scan_in_small_pages_matches_a_listing() {
     let mut w = World::new();
     let mut dice = Dice::new(7);
     let other = w.bucket(2, Versioning::Off);

@@ -1,4 +1,4 @@
-//! Limits: nothing is taken that was not dealt out, and a full bucket can be emptied.
+//! Quotas: a group never uses more than its share, and a full bucket can be emptied.
 
 use minikv_proto::{entry as wire, row};
 
@@ -53,9 +53,9 @@ fn is_done(answer: &Answer) -> bool {
     matches!(answer, Answer::Done(_))
 }
 
-/// Not exceeded by one byte; and what a delete frees can be used again.
+/// The share is not exceeded by a single byte, and quota freed by a delete can be reused.
 #[test]
-fn a_group_takes_no_more_than_its_share() {
+fn group_uses_no_more_than_its_share() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let account = AccountId::Bucket(b);
@@ -82,9 +82,9 @@ fn a_group_takes_no_more_than_its_share() {
     w.check();
 }
 
-/// The bucket has room, its tenant has none, and the other way round.
+/// The bucket has quota left but its tenant does not, and vice versa.
 #[test]
-fn a_limited_bucket_in_a_limited_tenant_keeps_both_limits() {
+fn bucket_and_tenant_quotas_are_both_enforced() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let of_bucket = AccountId::Bucket(b);
@@ -99,9 +99,10 @@ fn a_limited_bucket_in_a_limited_tenant_keeps_both_limits() {
     assert_eq!(put(&mut w, b, "l", "12"), needs(of_bucket, 2, 1));
 }
 
-/// Otherwise the next deal would give out room that is already used here: it counts the usage after the delete.
+/// Otherwise the next allocation would hand out quota that is already used here, because it counts
+/// the usage after the delete.
 #[test]
-fn what_is_freed_while_the_room_is_dealt_out_waits_for_the_next_deal() {
+fn quota_freed_during_an_allocation_waits_for_the_next_one() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let account = AccountId::Bucket(b);
@@ -114,9 +115,9 @@ fn what_is_freed_while_the_room_is_dealt_out_waits_for_the_next_deal() {
     assert!(is_done(&put(&mut w, b, "l", "12")));
 }
 
-/// Messages of earlier deals may arrive at any time.
+/// Messages of earlier allocations may arrive at any time.
 #[test]
-fn a_late_message_of_an_earlier_deal_changes_nothing() {
+fn late_message_of_an_earlier_allocation_changes_nothing() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let account = AccountId::Bucket(b);
@@ -132,9 +133,9 @@ fn a_late_message_of_an_earlier_deal_changes_nothing() {
     assert!(is_done(&put(&mut w, b, "k", "1")));
 }
 
-/// Delete markers count, but one that hides an object needs no room.
+/// Delete markers count, but one that hides an object needs no quota.
 #[test]
-fn a_full_bucket_can_be_emptied() {
+fn full_bucket_can_be_emptied() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let version = w.put(b, "k", "12345");
@@ -154,9 +155,9 @@ fn a_full_bucket_can_be_emptied() {
     w.check();
 }
 
-/// None of them has a byte.
+/// None of them has any bytes.
 #[test]
-fn markers_uploads_and_empty_objects_end_at_the_limit() {
+fn markers_uploads_and_empty_objects_count_toward_the_quota() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let account = AccountId::Bucket(b);
@@ -172,16 +173,16 @@ fn markers_uploads_and_empty_objects_end_at_the_limit() {
         ..Default::default()
     };
     assert_eq!(w.answer(Body::CreateUpload(create)), needs(account, 0, 1));
-    // The upload already has its place.
+    // The upload is already counted.
     let counter = w.part(b, "upload", upload, 1, "12345");
     w.complete(b, "upload", upload, counter, &[(1, 1)], 5);
     assert!(w.delete(b, "empty").marker.is_some(), "it hides an object");
     w.check();
 }
 
-/// A transaction gets its room when it is prepared: its commit cannot be refused.
+/// A transaction reserves its quota when it is prepared, because its commit cannot be rejected.
 #[test]
-fn a_prepared_write_has_its_room() {
+fn prepared_write_reserves_its_quota() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let account = AccountId::Bucket(b);
@@ -219,9 +220,10 @@ fn deal(account: AccountId, after: u64, epoch: u64, limit: u64, shares: &[u64]) 
     })
 }
 
-/// Two nodes deal at the same time. If both counted, the room would be given out twice.
+/// Two nodes run an allocation at the same time. If both applied, the quota would be handed out
+/// twice.
 #[test]
-fn the_first_deal_of_an_epoch_wins() {
+fn first_allocation_of_an_epoch_wins() {
     let store = Store::new();
     let (mut w, account) = (store.directory, of_tenant());
     let stale = |epoch| Answer::TryAgain(TryAgain::StaleEpoch(epoch));

@@ -1,4 +1,5 @@
-//! The feed of changes: what each entry adds, what goes, and that replaying it gives the state.
+//! The change feed: the rows that each entry adds, trimming, and that replaying the feed reproduces
+//! the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,7 +75,8 @@ struct Known {
 /// The versions of all keys, newest first.
 type Keys = BTreeMap<(BucketId, Bytes), Vec<Known>>;
 
-/// What somebody knows who has seen all changes. Each must go on where the one before it ended.
+/// The state that a reader of all changes arrives at. Each change must continue from the previous
+/// one.
 fn replay(changes: &[KeyChange]) -> Keys {
     let mut keys = Keys::new();
     let mut revisions = BTreeMap::new();
@@ -87,7 +89,7 @@ fn replay(changes: &[KeyChange]) -> Keys {
             newest.map(|version| version.id.open(vshard).unwrap())
         };
         let before = change.before.map(|revision| revision.0);
-        assert_eq!(before, newest(versions), "a hole before {change:?}");
+        assert_eq!(before, newest(versions), "a gap before {change:?}");
         let is_new = !matches!(change.kind, ChangeKind::Tags | ChangeKind::Lock);
         match change.kind {
             ChangeKind::Put | ChangeKind::DeleteMarker => {
@@ -125,7 +127,7 @@ fn replay(changes: &[KeyChange]) -> Keys {
     keys
 }
 
-/// The versions that are there.
+/// The stored versions.
 fn stored(w: &World, buckets: &[BucketId]) -> Keys {
     let mut keys = Keys::new();
     for &bucket in buckets {
@@ -157,7 +159,7 @@ fn kinds(changes: &[KeyChange]) -> Vec<ChangeKind> {
 }
 
 #[test]
-fn who_never_asks_for_changes_has_none_kept() {
+fn no_changes_are_kept_until_the_feed_is_enabled() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     w.put(b, "k", "v");
@@ -171,9 +173,10 @@ fn who_never_asks_for_changes_has_none_kept() {
     );
 }
 
-/// A key is written, deleted and written again: every revision is higher than the last one, that of the delete, too.
+/// A key is written, deleted and written again. Every revision, including that of the delete, is
+/// higher than the previous one.
 #[test]
-fn a_change_names_the_revision_before_it() {
+fn change_records_the_previous_revision() {
     let mut w = world(1000);
     let (b, from) = (w.bucket(1, Versioning::Off), end(&w));
     w.put(b, "k", "one");
@@ -196,7 +199,7 @@ fn a_change_names_the_revision_before_it() {
 }
 
 #[test]
-fn a_removed_version_uncovers_the_one_before_it() {
+fn removing_a_version_uncovers_the_previous_one() {
     let mut w = world(1000);
     let (b, from) = (w.bucket(1, Versioning::Enabled), end(&w));
     let [first, second] = ["one", "two"].map(|data| w.put(b, "k", data).id);
@@ -223,7 +226,7 @@ fn a_removed_version_uncovers_the_one_before_it() {
 }
 
 #[test]
-fn tags_and_expiry_and_uploads_are_told_apart() {
+fn tags_expiry_and_uploads_are_distinguished() {
     let mut w = world(1000);
     let (b, from) = (w.bucket(1, Versioning::Off), end(&w));
     let upload = w.create_upload(b, "k");
@@ -254,9 +257,10 @@ fn tags_and_expiry_and_uploads_are_told_apart() {
     assert!(replay(&all).is_empty());
 }
 
-/// A transaction takes its sequences when it prepares. Whoever has read on since then must still see what it wrote.
+/// A transaction takes its sequence numbers when it prepares. A reader that has advanced since then
+/// must still see its writes.
 #[test]
-fn a_transaction_is_told_when_it_becomes_visible() {
+fn transaction_appears_in_the_feed_when_it_becomes_visible() {
     for committed in [true, false] {
         let mut w = world(1000);
         let b = w.bucket(1, Versioning::Off);
@@ -269,7 +273,7 @@ fn a_transaction_is_told_when_it_becomes_visible() {
         );
         let prepared = w.command(session, 1, 1, prepare(&t, vec![], writes), b"new");
         assert!(matches!(prepared, Answer::Done(_)));
-        assert_eq!(end(&w), from, "nobody sees it yet");
+        assert_eq!(end(&w), from, "it is not visible yet");
         w.put(b, "between", "x");
         let read_on = end(&w);
         w.done(finish(&t, committed));
@@ -306,7 +310,7 @@ fn origin_of_a_prepared_write_reaches_the_feed() {
 
 /// A group keeps at least as many changes as its limit says, and not many more.
 #[test]
-fn the_oldest_changes_go_first() {
+fn oldest_changes_are_trimmed_first() {
     let mut w = world(100);
     w.twice = false;
     let (b, first) = (w.bucket(1, Versioning::Off), end(&w));
@@ -332,7 +336,7 @@ fn the_oldest_changes_go_first() {
     w.check();
 }
 
-/// The largest transactions leave the fewest engine operations for that.
+/// The largest transactions leave the fewest engine operations for trimming.
 #[test]
 fn large_transactions_do_not_outgrow_the_feed() {
     let mut w = world(100);
@@ -364,7 +368,7 @@ fn large_transactions_do_not_outgrow_the_feed() {
 }
 
 #[test]
-fn a_filter_passes_over_what_was_not_asked_for() {
+fn filter_skips_changes_that_do_not_match() {
     let mut w = world(1000);
     let (one, other) = (w.bucket(1, Versioning::Off), w.bucket(2, Versioning::Off));
     let from = end(&w);
@@ -382,9 +386,9 @@ fn a_filter_passes_over_what_was_not_asked_for() {
     assert_eq!(page(&w, rest.next, &filter, 9).changes, []);
 }
 
-/// After a loss that an operator accepted, log indexes repeat. So does a copy of the store that was restored.
+/// Log indexes repeat after an accepted data loss, and in a restored copy of the store.
 #[test]
-fn a_position_of_another_past_is_not_believed() {
+fn position_from_a_different_history_is_rejected() {
     let mut w = world(1000);
     let b = w.bucket(1, Versioning::Off);
     let restored = w.clone();
@@ -399,15 +403,15 @@ fn a_position_of_another_past_is_not_believed() {
     assert_eq!(changes(&w, after).len(), 1);
 }
 
-/// Who began to read before a group was there has seen none of its changes.
+/// A reader that started before a group existed has seen none of its changes.
 #[test]
-fn a_new_group_is_read_from_its_beginning() {
+fn new_group_is_read_from_the_beginning() {
     let mut w = World::of(GROUP, Vec::new());
     let keep = keep_changes(10, true);
     w.done(keep.clone());
     let page = page(&w, FeedPosition::default(), &ChangeFilter::default(), 9);
     assert_eq!(page.next, end(&w));
-    // One that had keys when its feed began may have had changes that are not there.
+    // A group that had keys when its feed started may have had unrecorded changes.
     let old = read_from(
         &world(10),
         FeedPosition::default(),
@@ -415,7 +419,7 @@ fn a_new_group_is_read_from_its_beginning() {
         9,
     );
     assert_eq!(old, FeedRead::TooOld);
-    // Asked again, only the limit changes.
+    // Repeating the entry only changes the limit.
     let before = end(&w);
     w.done(keep);
     assert_eq!(end(&w), before);
@@ -423,7 +427,7 @@ fn a_new_group_is_read_from_its_beginning() {
     assert!(matches!(w.answer(nothing), Answer::Refused(_)));
 }
 
-/// Every kind of write in any order: who replays the feed has what is stored, and no change has a hole before it.
+/// Every kind of write, in any order. Replaying the feed gives the stored state, without gaps.
 #[test]
 fn replaying_the_changes_gives_the_state() {
     for seed in 0..10 {

@@ -1,5 +1,5 @@
-//! Random schedules of deals: several drivers at once, some of which stop; messages that are lost, doubled and late; limits that
-//! change. After every entry, what is stored keeps the limit.
+//! Random schedules of quota allocations: concurrent drivers, some of which stop; lost, duplicated
+//! and late messages; changing quotas. After every entry, the stored data is within the quota.
 
 use minikv_proto::{entry as wire, row};
 
@@ -16,7 +16,7 @@ const ACCOUNT: AccountId = AccountId::Tenant(TenantId(TENANT));
 const GROUPS: usize = 3;
 const KEYS: u64 = 12;
 
-/// Whoever deals: it may be asked to go on at any time, or never.
+/// A node that drives an allocation. It may take its next step at any time, or never.
 struct Driver {
     /// The epoch of the row that it read.
     after: u64,
@@ -24,7 +24,7 @@ struct Driver {
     limit: Limit,
     /// The groups that have said that they are closed.
     closed: [bool; GROUPS],
-    /// What they said after all of them had.
+    /// The usage that they reported after all had closed.
     used: [Option<Closed>; GROUPS],
     waiting: Vec<(GroupId, Room)>,
 }
@@ -80,7 +80,7 @@ impl Cluster {
         });
     }
 
-    /// A message to one group, whose answer may be lost.
+    /// Sends a message to one group. The response may be lost.
     fn ask(&mut self, driver: usize, group: usize, heard: bool) {
         if heard && self.drivers[driver].closed == [true; GROUPS] {
             let usage = read::tenant_usage(&self.groups[group].rows, TenantId(TENANT)).unwrap();
@@ -100,7 +100,7 @@ impl Cluster {
         }
     }
 
-    /// If all groups have answered, the driver deals. Its shares are on their way then.
+    /// If all groups have responded, commits the allocation and sends its shares.
     fn decide(&mut self, driver: usize) {
         let known = &self.drivers[driver];
         let used: Option<Vec<Closed>> = known.used.into_iter().collect();
@@ -122,7 +122,7 @@ impl Cluster {
         }
     }
 
-    /// The leader of group 0 does this again and again.
+    /// The leader of group 0 does this periodically.
     fn send_shares(&mut self) {
         let deal = self.deal();
         for share in &deal.shares {
@@ -148,7 +148,7 @@ impl Cluster {
             0..6 => w.put_body(bucket, &key, &data, &Conditions::default()),
             6 => w.delete_body(bucket, &key),
             _ => {
-                // For good: the newest version, or a marker.
+                // Permanently delete the newest version or marker.
                 let Some(found) = w.get(bucket, &key) else {
                     return;
                 };
@@ -174,7 +174,7 @@ impl Cluster {
         }
     }
 
-    /// Of a write that took room just now.
+    /// Checks the quota after a write that increased usage.
     fn check(&self) {
         let mut sum = Usage::default();
         for group in &self.groups {
@@ -230,7 +230,7 @@ impl Cluster {
         }
     }
 
-    /// One deal without faults. Afterwards the groups hold exactly what the limit leaves.
+    /// One allocation without faults. Afterward, the groups hold exactly the remaining quota.
     fn settle(&mut self, limit: Limit) {
         self.drivers.clear();
         self.begin(Some(limit), Vec::new());
@@ -249,9 +249,9 @@ impl Cluster {
     }
 }
 
-/// Not one byte over, whatever happens to the messages.
+/// The quota is never exceeded, whatever happens to the messages.
 #[test]
-fn random_deals_never_give_out_more_than_the_limit() {
+fn random_allocations_never_exceed_the_quota() {
     let mut accepted = 0;
     for seed in 0..150 {
         let (mut cluster, mut dice) = (Cluster::new(), Dice::new(seed));

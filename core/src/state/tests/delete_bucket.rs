@@ -1,4 +1,4 @@
-//! DeleteBucket against what races with it: one of the two happens.
+//! DeleteBucket against concurrent operations: only one of the two succeeds.
 
 use bytes::Bytes;
 use minikv_proto::entry as wire;
@@ -21,7 +21,7 @@ pub(super) struct Store {
     session: u64,
     /// Names the transaction.
     attempt: u64,
-    /// Open uploads go with the bucket.
+    /// Open uploads are deleted with the bucket.
     pub with_uploads: bool,
 }
 
@@ -134,7 +134,7 @@ impl Store {
             .command(session, 1, 1, Body::Prepare(prepare), b"")
     }
 
-    /// The decision, everywhere. The next deletion is another transaction.
+    /// Applies the decision in both groups. The next deletion is a new transaction.
     pub fn decide(&mut self, commit: bool) {
         let txn = self.txn();
         self.directory.done(match commit {
@@ -149,7 +149,7 @@ impl Store {
         self.attempt += 1;
     }
 
-    /// What a leader does some time after the deletion: uploads, stages and freed bytes go.
+    /// Acts as the leader some time after the deletion: removes uploads, stages and freed data.
     pub fn sweep(&mut self) {
         let mut uploads = Vec::new();
         let mut stages = Vec::new();
@@ -186,7 +186,7 @@ impl Store {
 }
 
 #[test]
-fn an_empty_bucket_goes_and_a_late_put_finds_none() {
+fn empty_bucket_is_deleted_and_a_late_put_fails() {
     let mut s = Store::new();
     assert!(matches!(s.begin(), Answer::Done(_)));
     assert!(matches!(s.prepare(), Answer::Done(_)));
@@ -199,7 +199,8 @@ fn an_empty_bucket_goes_and_a_late_put_finds_none() {
         s.data.propose(put, b"x"),
         Answer::Refused(Refusal::NoSuchBucket)
     );
-    // A late push of old facts does not bring it back, not even of a change that never arrived here.
+    // A late push of old bucket state does not revive it, even for a change that never arrived
+    // here.
     let facts = *s.data.facts.get(&s.bucket).unwrap();
     for epoch in [facts.epoch, facts.epoch + 7] {
         let facts = minikv_proto::row::Facts { epoch, ..facts };
@@ -215,10 +216,10 @@ fn an_empty_bucket_goes_and_a_late_put_finds_none() {
 }
 
 #[test]
-fn a_bucket_with_something_in_it_stays_as_it_was() {
+fn non_empty_bucket_is_not_deleted() {
     for what in ["object", "upload", "marker", "intent"] {
         let mut s = Store::new();
-        // An upload holds it in entries of versions up to 0.1 only.
+        // An upload blocks the deletion only in entries of versions up to 0.1.
         s.with_uploads = what != "upload";
         let b = s.bucket;
         match what {
@@ -258,7 +259,7 @@ fn a_bucket_with_something_in_it_stays_as_it_was() {
 }
 
 #[test]
-fn an_open_stage_does_not_hold_a_bucket_and_its_claim_fails() {
+fn open_stage_does_not_block_deletion_and_its_claim_fails() {
     let mut s = Store::new();
     let stage = s.data.open_stage(s.bucket, "k", 10, None);
     s.begin();
@@ -277,10 +278,10 @@ fn an_open_stage_does_not_hold_a_bucket_and_its_claim_fails() {
     s.check();
 }
 
-/// Clients cannot see their open uploads, so these do not hold the bucket. Parts of both kinds, and a part that is on its way,
-/// leave nothing behind.
+/// Clients cannot see their open uploads, so these do not block the deletion. Inline parts, staged
+/// parts and a part in flight leave nothing behind.
 #[test]
-fn open_uploads_go_with_their_bucket() {
+fn open_uploads_are_deleted_with_their_bucket() {
     let mut s = Store::new();
     let b = s.bucket;
     let upload = s.data.create_upload(b, "u");
@@ -320,10 +321,10 @@ fn open_uploads_go_with_their_bucket() {
     s.check();
 }
 
-/// Whatever uploads do while their bucket is being deleted: each ends as an object that keeps the bucket, or with the bucket. No byte
-/// is counted or freed twice.
+/// An upload that races with the deletion of its bucket either becomes an object, which keeps the
+/// bucket, or is deleted with it. No byte is counted or freed twice.
 #[test]
-fn an_upload_and_the_deletion_of_its_bucket_never_both_happen() {
+fn upload_and_bucket_deletion_never_both_succeed() {
     let (mut deleted, mut kept) = (0, 0);
     for seed in 0..300 {
         let mut dice = Dice::new(seed);

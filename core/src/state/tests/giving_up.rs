@@ -1,4 +1,4 @@
-//! What is left of a group and of the directory after nodes were given up.
+//! The state of a group and of the directory after lost nodes were given up.
 
 use bytes::Bytes;
 use minikv_proto::row::{MemberRole, NodeState};
@@ -10,9 +10,10 @@ use crate::state::cluster_version::VersionRow;
 use crate::state::entry::Body;
 use crate::state::read;
 
-/// The members keep their lives: chunks that they acknowledged before are not asked for again.
+/// The members keep their `since_index`, so chunks that they acknowledged earlier are not requested
+/// again.
 #[test]
-fn a_group_goes_on_with_the_members_that_are_left() {
+fn group_continues_with_the_surviving_members() {
     let mut w = World::new();
     let before = read::members(&w.rows).unwrap();
     let stays = before[0];
@@ -30,7 +31,7 @@ fn a_group_goes_on_with_the_members_that_are_left() {
 
 /// One entry does all of it: a crash cannot leave the lost nodes in the directory.
 #[test]
-fn the_directory_forgets_lost_nodes_and_never_gives_their_ids_again() {
+fn directory_removes_lost_nodes_and_never_reuses_their_ids() {
     let mut w = World::of(GroupId::DIRECTORY, Vec::new());
     let node = |id| row::Node {
         id,

@@ -1,11 +1,12 @@
-//! Formats are final: today's code writes the bytes that these files keep, and reads them back.
+//! Formats are final: the current code writes the bytes in these files, and reads them back.
 //!
-//! One file for every kind of row (`golden/rows`: key and row), entry (`golden/entries`: the framed entry) and answer
-//! (`golden/answers`), in hex. A new kind gets a new file: `MINIKV_WRITE_GOLDEN=1 cargo test golden` writes those that
-//! are missing. A file that is there is never written again.
+//! One file for every kind of row (`golden/rows`: key and row), entry (`golden/entries`: the framed
+//! entry) and result (`golden/answers`), in hex. A new kind gets a new file:
+//! `MINIKV_WRITE_GOLDEN=1 cargo test golden` writes the missing ones. An existing file is never
+//! rewritten.
 #![allow(
     clippy::disallowed_methods,
-    reason = "golden files lie in the source tree"
+    reason = "golden files are in the source tree"
 )]
 
 use std::fmt::Write as _;
@@ -44,7 +45,7 @@ pub(super) fn check(folder: &str, name: &str, lines: &[(&str, &[u8])]) {
     match std::fs::read_to_string(&path) {
         Ok(kept) => assert_eq!(
             text, kept,
-            "the format of {folder}/{name} changed: stores out there hold the old one"
+            "the format of {folder}/{name} changed, but existing stores use the old one"
         ),
         Err(_) if std::env::var_os("MINIKV_WRITE_GOLDEN").is_some() => {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -64,7 +65,7 @@ pub(super) fn check_row<M: Message + Default + PartialEq + std::fmt::Debug>(
     check("rows", name, &[("key", &key), ("row", &bytes)]);
 }
 
-// ---- samples: every field set, each to something else ----
+// ---- samples: every field is set, each to a different value ----
 
 pub(super) const V: VShard = VShard(0xA7);
 pub(super) const B: BucketId = BucketId(0x0102);
@@ -1251,8 +1252,8 @@ fn golden_answers() {
 
 /// An entry of a later version is never skipped.
 #[test]
-fn an_unknown_kind_of_entry_stops_the_group() {
-    // Field 999 is no kind of ours.
+fn unknown_kind_of_entry_stops_the_group() {
+    // Field 999 is not a known kind.
     let unknown = Entry {
         now_ms: 5,
         ..Entry::default()
@@ -1273,9 +1274,9 @@ fn an_unknown_kind_of_entry_stops_the_group() {
     ));
 }
 
-/// What is not an entry is refused whole.
+/// A malformed entry is rejected as a whole.
 #[test]
-fn bytes_that_are_no_entry_are_refused() {
+fn malformed_entry_bytes_are_rejected() {
     let good = entry::encode(
         Entry {
             now_ms: 5,

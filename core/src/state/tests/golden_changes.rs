@@ -1,4 +1,4 @@
-//! Rows of the feed of changes, as stores keep them for ever (see `golden`).
+//! The permanent format of change feed rows (see `golden`).
 
 use bytes::Bytes;
 use minikv_proto::{entry as wire, row};

@@ -1,4 +1,4 @@
-//! The bytes of what came with clusters of several nodes.
+//! The formats of rows and entries for clusters of several nodes.
 
 use bytes::Bytes;
 use minikv_proto::{entry as wire, row};
@@ -35,7 +35,8 @@ fn golden_entries_of_several_founders() {
     check("entries", "found_cluster_of_three", &[("entry", &bytes)]);
 }
 
-/// The short list tells the run of its chunks, so that whoever lacks them can ask for them.
+/// The list of missing copies includes the chunk run, so that a node that lacks the chunks can
+/// request them.
 #[test]
 fn golden_short_list_with_its_run() {
     let short = row::Short {
@@ -59,7 +60,7 @@ fn golden_short_list_with_its_run() {
 }
 
 #[test]
-fn golden_count_of_what_a_node_misses() {
+fn golden_missing_copy_count_of_a_node() {
     check_row(
         "short_of",
         keys::missing_count(300),
@@ -67,7 +68,7 @@ fn golden_count_of_what_a_node_misses() {
     );
 }
 
-/// A node that joined, with all that this added to its row.
+/// A node that joined, with all the fields that joining sets.
 pub(super) fn joined() -> row::Node {
     row::Node {
         id: 4,
@@ -89,7 +90,8 @@ fn golden_row_of_a_node_that_joined() {
     check_row("directory_node_joined", keys::node(4), &joined());
 }
 
-/// What a leader says of a change names its term since then; a copy that nobody needs any more is no copy.
+/// A leader's entries about a membership change carry its term. A copy that is no longer needed is
+/// marked as gone.
 #[test]
 fn golden_entries_of_a_change_of_members() {
     let bodies = [

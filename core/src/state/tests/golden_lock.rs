@@ -1,4 +1,4 @@
-//! Rows, entries and answers of object lock, as stores keep them for ever (see `golden`).
+//! The permanent format of object lock rows, entries and results (see `golden`).
 
 use bytes::Bytes;
 use minikv_proto::{entry as wire, row};

@@ -1,4 +1,4 @@
-//! Rows and entries of times to live, as stores keep them for ever (see `golden`).
+//! The permanent format of TTL rows and entries (see `golden`).
 
 use bytes::Bytes;
 use minikv_proto::{entry as wire, row};

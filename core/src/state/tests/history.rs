@@ -13,22 +13,22 @@ use crate::state::read;
 use crate::types::{Conditions, Versioning};
 
 const COMMANDS: u64 = 10_000;
-/// Commands that a gateway has under way at once.
+/// Commands that a gateway has in flight at once.
 const UNDER_WAY: usize = 48;
 
-/// A gateway that never hears some of its answers and asks again.
+/// A gateway that misses some of its responses and retries.
 struct Gateway {
     session: u64,
     next: u64,
-    /// Open sequences: asked, not answered so far.
+    /// Open sequences: sent, but without a response so far.
     open: BTreeSet<u64>,
 }
 
-/// Something on its way to the group.
+/// A command in flight to the group.
 struct Delivery {
     gateway: usize,
     entry: Entry,
-    /// The gateway hears the answer of this delivery.
+    /// The gateway receives the response to this delivery.
     heard: bool,
 }
 
@@ -39,7 +39,7 @@ struct Learned {
 }
 
 #[test]
-fn delivered_twice_late_and_out_of_order_is_delivered_once() {
+fn duplicate_late_and_reordered_commands_apply_once() {
     let mut w = World::new();
     let mut dice = Dice::new(2026);
     let buckets = [
@@ -112,14 +112,15 @@ fn delivered_twice_late_and_out_of_order_is_delivered_once() {
             (Answer::TryAgain(_), None) => assert!(applied.changes.is_empty()),
             (answer, Some(decided)) => {
                 repeats += 1;
-                assert_eq!(answer, decided, "asked again, another answer");
+                assert_eq!(answer, decided, "a repeated command got a different result");
                 assert!(
                     applied.changes.is_empty(),
                     "a second delivery changed something"
                 );
             }
             (answer, None) => {
-                // The first decision: the only one that the other world sees, at the same place in the log.
+                // The first decision is the only one that the other world sees, at the same log
+                // index.
                 once.apply_at(w.index, &delivery.entry);
                 learn(&mut learned, &delivery.entry, answer);
                 answers.insert((delivery.gateway, command.sequence), answer.clone());

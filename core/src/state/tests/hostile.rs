@@ -1,5 +1,6 @@
-//! Entries that nobody of ours would propose: any kind, with any of its bytes changed. A group agrees on entries before it
-//! looks into them, so what is in one must never end the process, stop a sound group, or change anything by halves.
+//! Fuzzed entries: any kind, with any of its bytes changed. A group commits entries before it
+//! inspects them, so an entry must never crash the process, stop a healthy group, or apply
+//! partially.
 
 use minikv_proto::entry as wire;
 use proptest::prelude::*;
@@ -50,7 +51,7 @@ fn directory() -> World {
     w
 }
 
-/// An entry of some kind with some of its bytes changed, if it still is one.
+/// An entry of some kind with some of its bytes changed, if it still decodes.
 fn entry_of(kind: usize, changes: &[(u16, u8)], command: Option<(u64, u64, u64)>) -> Option<Entry> {
     let mut samples = all_entries();
     let body = samples.swap_remove(kind % samples.len());
@@ -117,22 +118,23 @@ fn survive(mut w: World, shapes: &[Shape]) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 1500, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever a group agrees on, its members get over it, all in the same way.
+    /// Every replica survives any committed entry, with the same result.
     #[test]
-    fn no_entry_ends_a_data_group(shapes in shapes()) {
+    fn no_entry_stops_a_data_group(shapes in shapes()) {
         survive(furnished(), &shapes);
     }
 
-    /// The same of the directory.
+    /// The same for the directory.
     #[test]
-    fn no_entry_ends_the_directory(shapes in shapes()) {
+    fn no_entry_stops_the_directory(shapes in shapes()) {
         survive(directory(), &shapes);
     }
 }
 
-/// Usage is counted by tenant: a bucket that changed hands would move its bytes without anybody paying for them.
+/// Usage is counted per tenant. If a bucket changed tenants, its bytes would move without being
+/// charged.
 #[test]
-fn a_bucket_never_changes_its_tenant() {
+fn bucket_never_changes_its_tenant() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     w.propose(

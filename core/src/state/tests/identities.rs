@@ -38,7 +38,7 @@ fn stale(now: u64) -> Answer {
     Answer::TryAgain(TryAgain::StaleEpoch(now))
 }
 
-/// The revoked key of a user must not come back because a message was late, not even after the user was made again.
+/// A late message must not revive a user's revoked key, even after the user was recreated.
 #[test]
 fn late_write_revives_nothing() {
     let mut w = directory();
@@ -57,9 +57,9 @@ fn late_write_revives_nothing() {
     w.check();
 }
 
-/// An older build writes root's credentials whatever is there. Both ways are read for ever.
+/// An older build overwrites root's credentials unconditionally. Both forms stay supported.
 #[test]
-fn root_credentials_are_replaced_only_by_who_has_read_the_present_ones() {
+fn root_credentials_are_replaced_only_at_the_revision_that_was_read() {
     let mut w = directory();
     let credential = |secret: &str, identity| {
         Body::PutCredential(wire::PutCredential {
@@ -81,7 +81,7 @@ fn root_credentials_are_replaced_only_by_who_has_read_the_present_ones() {
     assert_eq!(secret(&w), "three");
 }
 
-/// A bucket or a user that appears after the look keeps its tenant.
+/// A bucket or user that is created after the check blocks the deletion of its tenant.
 #[test]
 fn tenant_is_deleted_only_while_it_is_empty() {
     let mut w = directory();
@@ -124,9 +124,9 @@ fn tenant_is_deleted_only_while_it_is_empty() {
     assert!(matches!(w.answer(bucket("more")), Answer::Refused(_)));
 }
 
-/// What other nodes remember was read at a revision that lost entries may have had.
+/// Other nodes may have cached data at a revision that lost entries used.
 #[test]
-fn after_lost_entries_no_revision_comes_twice() {
+fn revisions_are_not_reused_after_lost_entries() {
     let mut w = directory();
     w.done(put(0, Some("enabled")));
     w.done(Body::RaiseIncarnation(wire::RaiseIncarnation {

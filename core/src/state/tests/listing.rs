@@ -1,4 +1,4 @@
-//! Listings against a plain sorted map: any prefix, delimiter, page size and place to go on.
+//! Listings against a plain sorted map, for any prefix, delimiter, page size and start position.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::state::list_versions;
 use crate::state::read::{Decisions, Lookup};
 use crate::types::{ListItem, ListPoint, ListRequest, Versioning};
 
-/// What a listing must show, computed the slow way.
+/// The expected listing, computed naively.
 fn expected(keys: &BTreeSet<String>, prefix: &str, delimiter: &str, after: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for key in keys.iter().filter(|key| key.starts_with(prefix)) {
@@ -67,7 +67,7 @@ fn world_with(keys: &BTreeSet<String>) -> (World, BucketId) {
 }
 
 #[test]
-fn a_listing_shows_what_is_there_and_nothing_else() {
+fn listing_matches_the_stored_keys() {
     let keys = some_keys();
     let (w, b) = world_with(&keys);
     for prefix in ["", "a", "a/", "b/a", "zz", "\u{0}"] {
@@ -92,7 +92,7 @@ fn a_listing_shows_what_is_there_and_nothing_else() {
 
 /// `IsTruncated` is exact within a group: no empty last page.
 #[test]
-fn a_full_last_page_is_the_last() {
+fn full_last_page_is_not_truncated() {
     let keys: BTreeSet<String> = ["a", "b", "c", "d/1", "d/2"].map(str::to_owned).into();
     let (w, b) = world_with(&keys);
     let page = w.page(
@@ -123,8 +123,8 @@ fn a_full_last_page_is_the_last() {
     assert_eq!((page.items.len(), page.truncated), (3, true));
 }
 
-/// A page of many delete markers ends early and says where to go on, instead of reading for ever. What lives behind them in
-/// the same folder is not forgotten.
+/// A page of many delete markers ends early with a resume point, instead of reading without bound.
+/// Objects after them in the same folder are still listed.
 #[test]
 fn many_delete_markers_bound_a_page_and_hide_nothing() {
     let mut w = World::new();
@@ -219,7 +219,7 @@ fn versions_are_listed_newest_first_and_pages_lose_none() {
             .collect();
         assert_eq!(prefixes, ["a/*", "b/*"]);
     }
-    // Going on after a version that is gone by now.
+    // Resume after a version that has since been deleted.
     let request = ListRequest {
         versions: true,
         max: 1000,
@@ -234,7 +234,7 @@ fn versions_are_listed_newest_first_and_pages_lose_none() {
     assert_eq!(w.list(b, &resumed).len(), flat.len() - 2);
 }
 
-/// Groups answer for their vshards; together their pages are the page of one.
+/// Each group lists its own shards. The merged pages equal those of a single group.
 #[test]
 fn pages_of_several_groups_make_one_page() {
     let keys = some_keys();
@@ -289,7 +289,7 @@ fn merged_page(
             Next::Page(page) => return page,
             Next::Ask(asks) => {
                 for (group, at) in asks {
-                    // A group is asked for a share first.
+                    // The first request to a group is for its share of the page only.
                     let request = ListRequest {
                         max: request.max / 5 + 2,
                         after: at.after,

@@ -1,5 +1,5 @@
-//! Object lock: no protected version goes, whatever is asked and however the leaders' clocks stand. Promises one by one;
-//! any history against a model is in `locks_model`.
+//! Object lock: no protected version is removed, whatever the request or the leaders' clocks. This
+//! file tests each guarantee separately; `locks_model` tests random histories against a model.
 
 use bytes::Bytes;
 use minikv_proto::{entry as wire, row};
@@ -14,7 +14,7 @@ pub(super) const DAY: u64 = 86_400_000;
 /// A time at which entries may be days behind and still be after 1970.
 pub(super) const NOW: u64 = 100_000 * 1_000_000;
 
-// ---- the words of these tests ----
+// ---- helpers ----
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Mode {
@@ -165,13 +165,13 @@ fn until(w: &World, b: BucketId, key: &str, id: VersionId) -> Option<u64> {
 fn locked(w: &mut World, body: Body) {
     let before = w.rows.clone();
     assert_eq!(w.answer(body), Answer::Refused(Refusal::Locked));
-    assert!(w.rows == before, "a refusal changed something");
+    assert!(w.rows == before, "a rejected entry changed the state");
 }
 
-// ---- promises, one by one ----
+// ---- individual guarantees ----
 
 #[test]
-fn compliance_is_lifted_by_nobody_and_ends_at_its_date() {
+fn compliance_cannot_be_lifted_and_ends_at_its_date() {
     let (mut w, b) = world(None);
     let kept = Lock {
         retention: Some((Mode::Compliance, NOW + DAY)),
@@ -208,7 +208,7 @@ fn compliance_is_lifted_by_nobody_and_ends_at_its_date() {
 }
 
 #[test]
-fn governance_is_lifted_only_by_who_bypasses_it() {
+fn governance_is_lifted_only_with_bypass() {
     let (mut w, b) = world(None);
     let kept = Lock {
         retention: Some((Mode::Governance, NOW + DAY)),
@@ -243,7 +243,7 @@ fn governance_is_lifted_only_by_who_bypasses_it() {
 }
 
 #[test]
-fn a_legal_hold_stays_until_it_is_turned_off_and_nobody_bypasses_it() {
+fn legal_hold_cannot_be_bypassed_until_turned_off() {
     let (mut w, b) = world(None);
     let id = put(&mut w, b, "k", Lock::default());
     let body = hold(&w, b, "k", id, true);
@@ -253,7 +253,7 @@ fn a_legal_hold_stays_until_it_is_turned_off_and_nobody_bypasses_it() {
         let body = delete(&w, b, "k", id, bypass);
         locked(&mut w, body);
     }
-    // It says nothing about the retention.
+    // The hold does not restrict changes to the retention.
     let body = retain(&w, b, "k", id, Some((Mode::Governance, NOW + 1)), false);
     w.done(body);
     let body = hold(&w, b, "k", id, false);
@@ -265,9 +265,10 @@ fn a_legal_hold_stays_until_it_is_turned_off_and_nobody_bypasses_it() {
     w.check();
 }
 
-/// A delete without a version hides the object; the marker itself may go, and the object is there again.
+/// A delete without a version hides the object. The marker itself can be deleted, which makes the
+/// object visible again.
 #[test]
-fn a_marker_hides_a_protected_version_and_takes_nothing() {
+fn delete_marker_hides_a_protected_version_without_removing_it() {
     let (mut w, b) = world(Some((Mode::Compliance, 1)));
     let id = put(&mut w, b, "k", Lock::default());
     let marker = w.delete(b, "k").marker.unwrap();
@@ -337,9 +338,9 @@ fn every_new_version_has_the_default_of_its_bucket() {
     w.check();
 }
 
-/// Transactions go by the same rules: what they put is kept, what they delete is hidden.
+/// Transactions follow the same rules: their puts are locked, and their deletes only hide versions.
 #[test]
-fn a_transaction_gets_around_nothing() {
+fn transactions_cannot_bypass_object_lock() {
     let (mut w, b) = world(Some((Mode::Compliance, 3)));
     let session = w.open_session();
     let id = put(&mut w, b, "k", Lock::default());
@@ -398,9 +399,9 @@ fn a_transaction_gets_around_nothing() {
     w.check();
 }
 
-/// What was asked when the upload began holds for the version that Complete makes.
+/// The lock requested when the upload began applies to the version that Complete creates.
 #[test]
-fn an_upload_keeps_its_lock_until_it_is_a_version() {
+fn upload_passes_its_lock_to_the_completed_version() {
     let (mut w, b) = world(None);
     let lock = Lock {
         retention: Some((Mode::Compliance, NOW + DAY)),
@@ -427,7 +428,7 @@ fn an_upload_keeps_its_lock_until_it_is_a_version() {
 
 /// An upload that was begun before its bucket had object lock can be completed after it.
 #[test]
-fn without_object_lock_nothing_is_locked_and_nothing_pretends_to_be() {
+fn lock_requests_are_rejected_without_object_lock() {
     let mut w = World::new();
     w.now_ms = NOW;
     let b = w.bucket(1, Versioning::Enabled);
@@ -456,9 +457,9 @@ fn without_object_lock_nothing_is_locked_and_nothing_pretends_to_be() {
     w.check();
 }
 
-/// Object lock and its versioning stay, whatever facts come.
+/// Object lock and its versioning stay enabled, whatever bucket state arrives.
 #[test]
-fn no_facts_take_object_lock_away() {
+fn bucket_state_cannot_disable_object_lock() {
     let (mut w, b) = world(None);
     for (lock, versioning) in [
         (false, row::Versioning::Enabled),
@@ -476,9 +477,9 @@ fn no_facts_take_object_lock_away() {
     }
 }
 
-/// Facts are written by us; still, none that make no sense are taken.
+/// We write the bucket state ourselves, but invalid state is still rejected.
 #[test]
-fn a_default_retention_has_a_mode_and_one_length_within_its_limits() {
+fn default_retention_needs_a_mode_and_one_valid_period() {
     let (mut w, b) = world(None);
     let compliance = mode_row(Mode::Compliance);
     for (mode, days, years) in [
@@ -515,7 +516,7 @@ fn a_default_retention_has_a_mode_and_one_length_within_its_limits() {
 
 /// Null versions from before object lock may be locked, and no write replaces them any more.
 #[test]
-fn a_null_version_can_be_locked_and_is_not_overwritten() {
+fn null_version_can_be_locked_and_is_not_overwritten() {
     let mut w = World::new();
     w.now_ms = NOW;
     let b = w.bucket(1, Versioning::Off);
@@ -542,7 +543,7 @@ fn a_null_version_can_be_locked_and_is_not_overwritten() {
 
 /// A version that is written while the leader's clock is ten days behind is kept as long as one written before.
 #[test]
-fn a_clock_that_goes_back_opens_no_lock_early() {
+fn clock_going_backward_unlocks_nothing_early() {
     let (mut w, b) = world(Some((Mode::Compliance, 5)));
     let before = put(&mut w, b, "a", Lock::default());
     let right = w.now_ms;
@@ -564,9 +565,9 @@ fn a_clock_that_goes_back_opens_no_lock_early() {
     w.check();
 }
 
-/// An entry of a leader on its own account (lifecycle deletes that way) gets around nothing.
+/// An entry that a leader proposes itself, as lifecycle does, cannot bypass a lock.
 #[test]
-fn what_a_leader_proposes_by_itself_is_refused_too() {
+fn leader_initiated_delete_respects_locks() {
     let (mut w, b) = world(Some((Mode::Governance, 1)));
     let id = put(&mut w, b, "k", Lock::default());
     let own = Entry {
@@ -580,9 +581,9 @@ fn what_a_leader_proposes_by_itself_is_refused_too() {
     w.check();
 }
 
-/// Rules of a bucket's lifecycle are no way around a lock: what they say is due waits until nothing keeps it.
+/// Lifecycle rules cannot bypass a lock: a due version stays until it is no longer protected.
 #[test]
-fn lifecycle_takes_nothing_that_a_lock_keeps() {
+fn lifecycle_does_not_remove_locked_versions() {
     let (mut w, b) = world(None);
     let locks = [
         (Some((Mode::Governance, NOW + DAY)), None),

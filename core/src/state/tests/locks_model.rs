@@ -12,14 +12,14 @@ use crate::state::entry::Body;
 use crate::state::read;
 use crate::types::{Refusal, VersionSelector};
 
-/// What the model knows of a version.
+/// A version in the model.
 #[derive(Clone, Debug)]
 struct Known {
     marker: bool,
     lock: Lock,
 }
 
-/// The reference: versions by key and id, and the rules as S3 tells them.
+/// The reference model: versions by key and ID, and S3's rules.
 struct Model {
     default: Option<(Mode, u32)>,
     versions: BTreeMap<(String, VersionId), Known>,
@@ -77,10 +77,11 @@ impl Model {
     }
 }
 
-/// Puts, copies, uploads, deletes, retentions and holds in any order, with and without bypass, while the clock of the
-/// leader runs, jumps ahead with true time, and falls behind it: what is protected never disappears.
+/// Puts, copies, uploads, deletes, retentions and holds in any order, with and without bypass,
+/// while the leader's clock either follows true time or falls behind it. A protected version never
+/// disappears.
 #[test]
-fn no_history_takes_a_protected_version() {
+fn no_history_removes_a_protected_version() {
     for seed in 0..24 {
         let mut dice = Dice::new(seed);
         let default = match dice.below(3) {
@@ -98,7 +99,8 @@ fn no_history_takes_a_protected_version() {
             latest: 0,
         };
         let mut true_ms = NOW;
-        // Until when, in true time, each version was promised to stay by nobody but time: checked from outside.
+        // An independent check: the true time until which each version must exist, regardless of
+        // any bypass.
         let mut promised: BTreeMap<(String, VersionId), u64> = BTreeMap::new();
         let mut latest_true = NOW;
         for number in 0..400 {
@@ -111,7 +113,8 @@ fn no_history_takes_a_protected_version() {
             w.now_ms = true_ms - behind - 10;
             let made = step(&mut w, &mut dice, &mut model, b, &keys);
             if let Some((name, said)) = made {
-                // An entry whose clock was right says what time it is; from then on the default counts from no earlier.
+                // An entry with a correct clock sets a lower bound: later default retentions count
+                // from no earlier than its time.
                 if behind == 0 {
                     latest_true = true_ms;
                 }
@@ -127,7 +130,7 @@ fn no_history_takes_a_protected_version() {
             }
             for ((key, id), until) in &promised {
                 let there = w.find(b, key, VersionSelector::Id(*id)).is_some();
-                assert!(there || *until <= true_ms, "{key} {id} went before {until}");
+                assert!(there || *until <= true_ms, "{key} {id} was removed before {until}");
             }
             promised.retain(|_, until| *until > true_ms);
             if number % 10 == 0 {
@@ -142,7 +145,8 @@ fn no_history_takes_a_protected_version() {
 
 type Name = (String, VersionId);
 
-/// One step, which the model foresees. Answers a version that was made, and the retention it was made with.
+/// One step, checked against the model. Returns the version that it created, if any, with the
+/// requested retention.
 fn step(
     w: &mut World,
     dice: &mut Dice,
@@ -238,7 +242,7 @@ fn step(
     }
 }
 
-/// A copy shares its source's bytes, and nothing of what keeps it.
+/// A copy shares its source's data, but not its lock.
 fn copy(
     w: &mut World,
     dice: &mut Dice,

@@ -9,10 +9,10 @@ use crate::state::entry::Body;
 use crate::state::read;
 use crate::types::Versioning;
 
-/// A node, and the life in which it says something.
+/// A node, and the life in which it acknowledges.
 type InLife = (u64, u64);
 
-/// As the members and learners that these nodes are now; 0: it is none.
+/// Pairs each node with its current life; 0 if it is neither a member nor a learner.
 fn as_they_are(w: &World, nodes: &[u64]) -> Vec<InLife> {
     let in_life = |node: &u64| (*node, read::member_since(&w.rows, *node).unwrap());
     nodes.iter().map(in_life).collect()
@@ -57,7 +57,7 @@ fn short_items(w: &World) -> Vec<(u64, Vec<u64>)> {
         .collect()
 }
 
-/// What a member says once its copy is durable.
+/// Applies a member's report that its copy is durable.
 fn has_its_copy(w: &mut World, stage: StageId, node: u64) {
     let life = read::member_since(&w.rows, node).unwrap();
     said_by_a_member(w, stage, node, life);
@@ -92,7 +92,7 @@ fn three_members(w: &mut World) {
 }
 
 #[test]
-fn a_claim_needs_a_majority_and_the_rest_goes_on_the_short_list() {
+fn claim_needs_a_majority_and_lists_the_missing_copies() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     three_members(&mut w);
@@ -101,14 +101,14 @@ fn a_claim_needs_a_majority_and_the_rest_goes_on_the_short_list() {
     assert_eq!(
         claim(&mut w, b, "k", &[1, 7, 8]).1,
         again,
-        "strangers do not count"
+        "non-members do not count"
     );
     let (stage, done) = claim(&mut w, b, "k", &[1, 3]);
     assert!(matches!(done, Answer::Done(_)));
     assert_eq!(short_items(&w), [(stage.index, vec![2])]);
     has_its_copy(&mut w, stage, 2);
     assert_eq!(short_items(&w), []);
-    // An item lives until its copy is there, or nothing names the chunks.
+    // An item stays until its copy exists or the chunks are unreferenced.
     let (stage, _) = claim(&mut w, b, "k", &[1, 2]);
     assert_eq!(short_items(&w), [(stage.index, vec![3])]);
     w.delete(b, "k");
@@ -117,7 +117,7 @@ fn a_claim_needs_a_majority_and_the_rest_goes_on_the_short_list() {
 }
 
 #[test]
-fn a_replacement_counts_only_after_it_has_everything() {
+fn replacement_counts_only_once_it_has_every_chunk() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     three_members(&mut w);
@@ -129,7 +129,7 @@ fn a_replacement_counts_only_after_it_has_everything() {
     assert_eq!(
         admit(&mut w, 4, 1, entered),
         not_yet,
-        "the short list names it"
+        "it is on the list of missing copies"
     );
     has_its_copy(&mut w, stage, 4);
     assert_eq!(
@@ -163,14 +163,14 @@ fn a_replacement_counts_only_after_it_has_everything() {
     assert_eq!(
         claim(&mut w, b, "z", &[1, 2]).1,
         Answer::TryAgain(TryAgain::StalePlacement),
-        "1 is no member"
+        "1 is not a member"
     );
     cancelled.done(Body::CancelAdmit(wire::CancelAdmit { node: 4, term: 0 }));
     assert_eq!(nodes(&cancelled), [1, 2, 3]);
     let lacks = |(stage, missing): &(u64, Vec<u64>)| *stage == late.index && missing.contains(&1);
     assert!(
         short_items(&cancelled).iter().any(lacks),
-        "1 stays, and lacks what was claimed while it was to leave"
+        "1 stays, and lacks the chunks claimed while it was retiring"
     );
     let is_member = |m: &row::Member| m.role == row::MemberRole::Member as i32;
     assert!(
@@ -186,10 +186,10 @@ fn a_replacement_counts_only_after_it_has_everything() {
     w.check();
 }
 
-/// A leader that was cut off for long still has a proposal on its way: another leader has changed openraft's membership
-/// since, and the members of the state must not go back.
+/// A long-partitioned leader still has a proposal in flight. Another leader has changed openraft's
+/// membership since, and the members in the state must not revert.
 #[test]
-fn what_a_leader_saw_counts_in_its_term_only() {
+fn leader_view_of_the_membership_counts_only_in_its_term() {
     let mut w = World::new();
     three_members(&mut w);
     let entered = learner(&mut w, 4);
@@ -204,9 +204,9 @@ fn what_a_leader_saw_counts_in_its_term_only() {
     assert!(matches!(w.answer(retired(this)), Answer::Done(_)));
 }
 
-/// Its copies count for nothing, and nobody waits for those that it lacks.
+/// Its copies no longer count, and its missing copies are no longer awaited.
 #[test]
-fn the_short_list_forgets_a_node_that_left() {
+fn missing_copies_list_drops_a_node_that_left() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     three_members(&mut w);
@@ -226,7 +226,7 @@ fn the_short_list_forgets_a_node_that_left() {
     assert_eq!(short_items(&w), [(stage.index, vec![1])]);
     w.done(gone(1));
     assert_eq!(short_items(&w), []);
-    // Of a member it says nothing.
+    // `gone` has no effect on a current member.
     let (other, _) = claim(&mut w, b, "x", &[2, 3]);
     assert_eq!(short_items(&w), [(other.index, vec![4])]);
     w.done(Body::ShortDone(wire::ShortDone {
@@ -240,9 +240,10 @@ fn the_short_list_forgets_a_node_that_left() {
     w.check();
 }
 
-/// A member is lost for good while a copy of its is missing: the others are replaced all the same, one after the other.
+/// A member is permanently lost while one of its copies is missing. The others can still be
+/// replaced, one by one.
 #[test]
-fn a_copy_that_a_lost_member_lacks_does_not_stop_changes() {
+fn missing_copy_of_a_lost_member_does_not_block_changes() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     three_members(&mut w);
@@ -262,9 +263,10 @@ fn a_copy_that_a_lost_member_lacks_does_not_stop_changes() {
     w.check();
 }
 
-/// The longer a member is lost, the more it misses; only its replacement takes its name off the list.
+/// The longer a member is offline, the more copies it misses. Only replacing it takes it off the
+/// list.
 #[test]
-fn a_member_that_misses_thousands_of_copies_can_be_replaced() {
+fn member_that_misses_thousands_of_copies_can_be_replaced() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     three_members(&mut w);
@@ -292,9 +294,10 @@ fn members_that_miss_different_items_do_not_stop_a_change() {
     w.check();
 }
 
-/// A body may arrive for hours while its group grows: what the new members acknowledged, as the members that they are, counts.
+/// An upload may take hours while its group grows. Acknowledgments from the new members, in their
+/// current lives, count.
 #[test]
-fn an_upload_that_began_before_its_group_grew_is_claimed_after_it() {
+fn upload_that_began_before_its_group_grew_can_be_claimed() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let early = [(); 3].map(|()| w.open_stage(b, "k", 10, None));
@@ -316,9 +319,9 @@ fn an_upload_that_began_before_its_group_grew_is_claimed_after_it() {
     w.check();
 }
 
-/// Copies of which nobody said when they were acknowledged are no copies.
+/// A copy does not count unless its acknowledgment says in which life it was made.
 #[test]
-fn who_does_not_say_in_which_life_counts_for_nothing() {
+fn acknowledgment_without_a_life_does_not_count() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     three_members(&mut w);
@@ -338,10 +341,11 @@ fn who_does_not_say_in_which_life_counts_for_nothing() {
     w.check();
 }
 
-/// A node that left removed everything, and came again: what it acknowledged before, and what it said and that is late, is of
-/// bytes that it has no more (`simulate --faults all,membership`, seed 34). What it acknowledges anew counts.
+/// A node leaves, removes its data and rejoins. Its earlier acknowledgments and delayed reports
+/// refer to data that it no longer has (`simulate --faults all,membership`, seed 34). Its new
+/// acknowledgments count.
 #[test]
-fn what_a_node_acknowledged_before_it_left_does_not_count_when_it_is_back() {
+fn acknowledgments_from_before_a_node_left_do_not_count() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     three_members(&mut w);
@@ -365,7 +369,7 @@ fn what_a_node_acknowledged_before_it_left_does_not_count_when_it_is_back() {
     };
     replace(&mut w, 4, 3);
     learner(&mut w, 3);
-    // 3 acknowledged the upload, and so did 1 and 2; 4 came while it was under way.
+    // 1, 2 and 3 acknowledged the upload; 4 joined while it was in progress.
     assert!(matches!(
         claim_of(&mut w, b, "k", uploaded, &before),
         Answer::Done(_)
@@ -374,13 +378,13 @@ fn what_a_node_acknowledged_before_it_left_does_not_count_when_it_is_back() {
     assert_eq!(
         claim_of(&mut w, b, "l", also, &[before[0], before[2]]),
         Answer::TryAgain(TryAgain::StalePlacement),
-        "one copy is left of what two acknowledged"
+        "only one of the two acknowledged copies is left"
     );
     said_by_a_member(&mut w, uploaded, 3, before[2].1);
     assert!(short_items(&w).contains(&(uploaded.index, vec![3, 4])));
     has_its_copy(&mut w, uploaded, 3);
     assert!(short_items(&w).contains(&(uploaded.index, vec![4])));
-    // It gets the other upload once more, and is a member again.
+    // It receives the other upload again, and becomes a member again.
     has_its_copy(&mut w, uploaded, 4);
     let entered = read::member_since(&w.rows, 3).unwrap();
     has_its_copy(&mut w, said, 3);

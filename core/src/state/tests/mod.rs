@@ -1,4 +1,5 @@
-//! Promises of the state, checked through `apply` alone: a world of one group, random histories, golden files.
+//! Guarantees of the state, tested through `apply` alone: a simulated group, random histories and
+//! golden files.
 #![allow(clippy::unwrap_used)]
 
 pub(crate) mod world;

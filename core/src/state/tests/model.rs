@@ -147,13 +147,13 @@ struct Open {
 
 /// Every kind of write, in any order: versions, listings, usage, bytes held and the digest agree with the model.
 #[test]
-fn any_history_leaves_what_the_model_says() {
+fn random_histories_match_the_model() {
     for seed in 0..12 {
         any_history(&mut World::new(), seed, 700);
     }
 }
 
-/// Applies that many random steps to buckets 1 and 2, checks them, and releases what was freed.
+/// Applies `steps` random steps to buckets 1 and 2, checks them, and releases the freed data.
 pub(super) fn any_history(w: &mut World, seed: u64, steps: u64) {
     let mut dice = Dice::new(seed);
     let mut model = Model::default();

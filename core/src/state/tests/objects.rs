@@ -1,4 +1,4 @@
-//! Versions, conditions, stages and copies, one promise at a time.
+//! Versions, conditions, stages and copies, one guarantee at a time.
 
 use minikv_proto::entry as wire;
 
@@ -18,7 +18,7 @@ fn if_none_match_any() -> Conditions {
 }
 
 #[test]
-fn an_overwrite_replaces_and_its_bytes_are_dropped() {
+fn overwrite_replaces_the_version_and_drops_its_data() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let first = w.put(b, "hello", "one");
@@ -39,7 +39,7 @@ fn an_overwrite_replaces_and_its_bytes_are_dropped() {
 
 /// Two writers race for one key; the one that loses leaves no trace a reader can see.
 #[test]
-fn a_losing_writer_leaves_nothing() {
+fn losing_writer_leaves_nothing() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     w.put(b, "lock", "mine");
@@ -107,7 +107,7 @@ fn null_versions_come_and_go_as_versioning_changes() {
     assert!(marker.marker_is_null && marker.marker.is_some());
     assert_eq!(versions(&w), ["null marker", "v3", "v2"]);
     assert!(w.get(b, "k").unwrap().is_delete_marker);
-    // A version is deleted for good; the next older one is the newest again.
+    // Permanently deleting a version makes the next older one the newest again.
     let gone = Body::DeleteVersion(wire::DeleteVersion {
         target: w.target(b, "k"),
         conditions: None,
@@ -124,13 +124,13 @@ fn null_versions_come_and_go_as_versioning_changes() {
     assert!(w.delete(b, "k").marker.is_some());
     assert!(
         w.delete(b, "never was").marker.is_some(),
-        "a marker comes even where nothing was"
+        "a marker is added even if the key never existed"
     );
     w.check();
 }
 
 #[test]
-fn a_claim_makes_the_stage_an_object_and_ends_it() {
+fn claim_turns_the_stage_into_an_object() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let stage = w.open_stage(b, "big", 2500, None);
@@ -154,11 +154,11 @@ fn a_claim_makes_the_stage_an_object_and_ends_it() {
 }
 
 #[test]
-fn only_a_final_refusal_of_a_claim_frees_its_stage() {
+fn only_a_final_rejection_of_a_claim_frees_its_stage() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let stage = w.open_stage(b, "big", 10, None);
-    // Nobody fsynced it: to be tried again, the stage stays.
+    // No member fsynced it. The result is retryable, so the stage stays.
     let Body::Put(mut put) = w.claim_body(b, "big", stage, "e", 10) else {
         panic!()
     };
@@ -196,7 +196,7 @@ fn only_a_final_refusal_of_a_claim_frees_its_stage() {
 }
 
 #[test]
-fn a_late_claim_of_an_abandoned_stage_dies() {
+fn late_claim_of_an_abandoned_stage_is_rejected() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let stage = w.open_stage(b, "big", 10, None);
@@ -223,7 +223,7 @@ fn a_late_claim_of_an_abandoned_stage_dies() {
 
 /// rclone's SetModTime: a copy onto itself.
 #[test]
-fn a_copy_shares_its_bytes_until_the_last_name_goes() {
+fn copy_shares_its_data_until_the_last_reference_is_deleted() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let keys = keys_of_one_vshard(b, 3);
@@ -259,7 +259,7 @@ fn a_copy_shares_its_bytes_until_the_last_name_goes() {
     assert_eq!(w.answer(late), Answer::TryAgain(TryAgain::SourceChanged));
     w.delete(b, &keys[2]);
     w.release_all();
-    assert_eq!(w.bytes_held(), (0, 1), "one name is left");
+    assert_eq!(w.bytes_held(), (0, 1), "one reference is left");
     w.delete(b, &keys[1]);
     w.release_all();
     assert_eq!(w.bytes_held(), (0, 0));
@@ -275,7 +275,7 @@ fn a_copy_shares_its_bytes_until_the_last_name_goes() {
 }
 
 #[test]
-fn a_command_planned_with_other_facts_is_planned_anew() {
+fn command_planned_with_another_bucket_state_is_retryable() {
     let mut w = World::new();
     let b = BucketId(5);
     let unknown = w.put_body(b, "k", "x", &Conditions::default());
@@ -296,7 +296,7 @@ fn a_command_planned_with_other_facts_is_planned_anew() {
         w.propose(ahead, b"x"),
         Answer::TryAgain(TryAgain::FactsBehind(b))
     );
-    // An older copy of the facts changes nothing.
+    // An older copy of the bucket state changes nothing.
     let old = minikv_proto::row::Facts {
         bucket: 5,
         tenant: TENANT,
@@ -309,7 +309,7 @@ fn a_command_planned_with_other_facts_is_planned_anew() {
 }
 
 #[test]
-fn a_command_for_a_vshard_that_is_elsewhere_changes_nothing() {
+fn command_for_a_shard_of_another_group_changes_nothing() {
     let mut w = World::of(GROUP, vec![77]);
     let b = w.bucket(1, Versioning::Off);
     let here = keys_of_one_vshard(b, 1).remove(0);
@@ -330,9 +330,9 @@ fn a_command_for_a_vshard_that_is_elsewhere_changes_nothing() {
     w.check();
 }
 
-/// A null version that rose to be the newest is replaced like any other.
+/// A null version that has become the newest again is replaced like any other.
 #[test]
-fn a_null_version_that_is_newest_again_is_replaced() {
+fn null_version_that_is_newest_again_is_replaced() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     w.put(b, "k", "null");
@@ -359,9 +359,9 @@ fn a_null_version_that_is_newest_again_is_replaced() {
     w.check();
 }
 
-/// Ids are given out once in a vshard, also by entries that write several keys of it.
+/// IDs are unique within a shard, even for entries that write several of its keys.
 #[test]
-fn version_ids_are_never_given_out_twice() {
+fn version_ids_are_never_reused() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let keys = keys_of_one_vshard(b, 5);
@@ -385,9 +385,9 @@ fn version_ids_are_never_given_out_twice() {
     assert_eq!(ids.len(), 3 * 6);
 }
 
-/// The most frequent entry stays cheap: rows it reads and writes, in all.
+/// The most frequent entry stays cheap, measured in total rows read and written.
 #[test]
-fn a_plain_put_touches_few_rows() {
+fn plain_put_touches_few_rows() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let session = w.open_session();

@@ -1,11 +1,12 @@
-//! Replay: this build comes to the same state as the one that wrote a log, entry by entry.
+//! Replay: this build reaches the same state as the build that wrote a log, entry by entry.
 //!
-//! A file of `golden/logs` keeps what one group applied: index, digest of the state afterwards, entry. Whoever changes what
-//! apply decides gives the entries a new field, and those without it are applied as before. A new file is written like the other
-//! golden files, and one that is there is never written again.
+//! A file in `golden/logs` records what one group applied: index, resulting state digest, and
+//! entry. A change to apply's behavior must add a new field to the entries, and apply those without
+//! it as before. A new file is written like the other golden files, and an existing one is never
+//! rewritten.
 #![allow(
     clippy::disallowed_methods,
-    reason = "golden files lie in the source tree"
+    reason = "golden files are in the source tree"
 )]
 
 use std::fmt::Write as _;
@@ -34,7 +35,7 @@ fn group(id: GroupId) -> World {
     world
 }
 
-/// Replays the file. If it is missing, `write` says what to write.
+/// Replays the file. If it is missing, `write` generates its content.
 fn check(name: &str, id: GroupId, write: impl FnOnce() -> World) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/state/golden/logs");
     let path = folder.join(format!("{name}.hex"));
@@ -68,7 +69,7 @@ fn check(name: &str, id: GroupId, write: impl FnOnce() -> World) {
         assert_eq!(
             format!("{:032x}", world.digest),
             digest,
-            "{name}: entry {index} is applied in another way than when it was written: {entry:?}"
+            "{name}: entry {index} applies differently than when it was written: {entry:?}"
         );
     }
     assert!(world.log.is_some_and(|log| log.len() > 5));
@@ -76,7 +77,7 @@ fn check(name: &str, id: GroupId, write: impl FnOnce() -> World) {
 }
 
 #[test]
-fn objects_and_uploads_of_version_0_1_are_replayed_as_they_were() {
+fn objects_and_uploads_of_version_0_1_replay_identically() {
     check("0.1_objects", GROUP, || {
         let mut w = group(GROUP);
         any_history(&mut w, 1, 300);
@@ -85,7 +86,7 @@ fn objects_and_uploads_of_version_0_1_are_replayed_as_they_were() {
 }
 
 #[test]
-fn transactions_of_version_0_1_are_replayed_as_they_were() {
+fn transactions_of_version_0_1_replay_identically() {
     check("0.1_transactions", GROUP, || {
         let mut w = group(GROUP);
         let b = w.bucket(1, Versioning::Off);
@@ -111,9 +112,9 @@ fn transactions_of_version_0_1_are_replayed_as_they_were() {
     });
 }
 
-/// A bucket with an open upload and an open stage goes, and its leader ends the upload.
+/// A bucket with an open upload and an open stage is deleted, and its leader ends the upload.
 #[test]
-fn deletions_with_open_uploads_are_replayed_as_they_were() {
+fn deletions_with_open_uploads_replay_identically() {
     check("deleted_bucket_with_uploads", GROUP, || {
         let mut s = Store::of(group(GroupId::DIRECTORY), group(GROUP));
         let upload = s.data.create_upload(s.bucket, "u");
@@ -128,7 +129,8 @@ fn deletions_with_open_uploads_are_replayed_as_they_were() {
     });
 }
 
-/// A bucket with an open upload is not deleted; later, without it, the bucket goes while a stage is open.
+/// A bucket with an open upload is not deleted. Later, without the upload, it is deleted while a
+/// stage is open.
 fn deleted_bucket() -> Store {
     let mut s = Store::of(group(GroupId::DIRECTORY), group(GROUP));
     s.with_uploads = false;
@@ -151,7 +153,7 @@ fn deleted_bucket() -> Store {
 }
 
 #[test]
-fn deletions_of_buckets_of_version_0_1_are_replayed_as_they_were() {
+fn bucket_deletions_of_version_0_1_replay_identically() {
     check("0.1_deleted_bucket", GROUP, || deleted_bucket().data);
     check("0.1_deleted_bucket_directory", GroupId::DIRECTORY, || {
         deleted_bucket().directory
@@ -160,7 +162,7 @@ fn deletions_of_buckets_of_version_0_1_are_replayed_as_they_were() {
 
 /// A group that keeps changes, and deletes old ones.
 #[test]
-fn changes_are_replayed_as_they_were() {
+fn changes_replay_identically() {
     check("changes", GROUP, || {
         let mut w = group(GROUP);
         w.done(Body::KeepChanges(wire::KeepChanges {

@@ -1,4 +1,4 @@
-//! Retries: what is delivered twice happens once.
+//! Retries: a command that is delivered twice is applied once.
 
 use minikv_proto::entry as wire;
 
@@ -10,7 +10,7 @@ use crate::state::{keys, read};
 use crate::types::{Conditions, Refusal, Versioning};
 
 #[test]
-fn a_second_delivery_gets_the_first_ones_answer() {
+fn second_delivery_returns_the_first_result() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let s = w.open_session();
@@ -21,7 +21,7 @@ fn a_second_delivery_gets_the_first_ones_answer() {
     assert_eq!(w.command(s, 1, 1, body.clone(), b"one"), first);
     assert!(w.rows == before);
     w.check();
-    // A refusal is kept as well.
+    // A rejection is stored as well.
     let create = Conditions {
         if_none_match: Some(vec!["*".into()]),
         ..Conditions::default()
@@ -40,7 +40,7 @@ fn a_second_delivery_gets_the_first_ones_answer() {
 }
 
 #[test]
-fn what_comes_for_a_closed_sequence_or_an_unknown_session_changes_nothing() {
+fn closed_sequence_or_unknown_session_changes_nothing() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let s = w.open_session();
@@ -51,7 +51,7 @@ fn what_comes_for_a_closed_sequence_or_an_unknown_session_changes_nothing() {
     assert_eq!(
         w.command(s, 4, 4, body.clone(), b"x"),
         gone,
-        "closed, though it never came"
+        "closed, although it never arrived"
     );
     assert_eq!(w.command(s + 100, 1, 1, body.clone(), b"x"), gone);
     assert_eq!(w.command(s, 0, 0, body, b"x"), gone, "sequences begin at 1");
@@ -60,7 +60,7 @@ fn what_comes_for_a_closed_sequence_or_an_unknown_session_changes_nothing() {
 }
 
 #[test]
-fn an_answer_to_try_again_is_not_kept() {
+fn retryable_result_is_not_stored() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let s = w.open_session();
@@ -98,7 +98,7 @@ fn results_are_kept_for_open_sequences_only() {
 }
 
 #[test]
-fn an_ended_session_is_unknown_at_once_and_its_results_follow() {
+fn session_ends_at_once_and_its_results_are_deleted_later() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let s = w.open_session();

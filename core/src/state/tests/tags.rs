@@ -1,4 +1,4 @@
-//! Tags change while the version stays what it is.
+//! Tags change while the version stays the same.
 
 use bytes::Bytes;
 use minikv_proto::entry as wire;
@@ -41,7 +41,7 @@ fn tagging_changes_nothing_but_the_tags() {
     w.check();
 }
 
-/// The one that is newest when the entry is applied is tagged, or the very one that is named.
+/// Tags go to the specified version, or else to the one that is newest when the entry is applied.
 #[test]
 fn each_version_has_its_own_tags() {
     let mut w = World::new();
@@ -62,7 +62,7 @@ fn each_version_has_its_own_tags() {
 }
 
 #[test]
-fn nothing_and_a_marker_have_no_tags() {
+fn missing_key_or_delete_marker_cannot_be_tagged() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let refused = |w: &mut World, body, refusal| {
@@ -79,9 +79,9 @@ fn nothing_and_a_marker_have_no_tags() {
     w.check();
 }
 
-/// Bytes that two versions share are counted; tags belong to one of them.
+/// Two versions may share their data, but each has its own tags.
 #[test]
-fn a_copy_and_its_source_are_tagged_apart() {
+fn copy_and_source_have_separate_tags() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let keys = keys_of_one_vshard(b, 2);
@@ -102,9 +102,9 @@ fn a_copy_and_its_source_are_tagged_apart() {
     w.check();
 }
 
-/// Two callers change different parts of them at once: the second one reads them again.
+/// Two callers change different tags at once. The second one must read them again.
 #[test]
-fn tags_are_replaced_only_as_they_were_read() {
+fn tags_are_replaced_only_if_unchanged_since_the_read() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     w.put(b, "k", "v1");

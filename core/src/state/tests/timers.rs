@@ -1,4 +1,4 @@
-//! A key is there until the time-out of its last renewal is committed, and no other time-out touches it.
+//! A key exists until the timeout of its last renewal is committed. No other timeout affects it.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::types::{Conditions, Refusal, Version, VersionSelector, Versioning, Wr
 
 const SECOND: u64 = 1_000;
 
-/// Every timer belongs to the newest version of a key, which names it.
+/// Checks that every timer belongs to the newest version of a key, which references it.
 pub(super) fn check(view: &dyn View) {
     let mut named = BTreeMap::new();
     let all = keys::everything();
@@ -91,7 +91,7 @@ fn ttl_ms(version: &Version) -> Option<u64> {
 }
 
 #[test]
-fn a_key_whose_time_is_over_goes_as_if_it_were_deleted() {
+fn ttl_expiry_has_the_same_effect_as_a_delete() {
     for (versioning, id) in [
         (Versioning::Off, 1),
         (Versioning::Enabled, 2),
@@ -107,16 +107,17 @@ fn a_key_whose_time_is_over_goes_as_if_it_were_deleted() {
         deleted.delete(b, "lock");
         assert!(!time_out(&mut w, &[timer]));
         assert_eq!(w.rows.0, deleted.rows.0, "{versioning:?}");
-        // A leader that did not hear the answer proposes it again.
+        // A leader that did not get the result proposes it again.
         assert!(!time_out(&mut w, &[timer]));
-        assert_eq!(w.rows.0, deleted.rows.0, "twice is once");
+        assert_eq!(w.rows.0, deleted.rows.0, "a repeat changes nothing");
         w.check();
     }
 }
 
-/// A lock that was renewed in the last moment stays, although it is the very version that the leader waited for.
+/// A lock that is renewed at the last moment survives, although it is still the version that the
+/// leader was timing.
 #[test]
-fn a_renewal_always_wins_over_the_time_out_before_it() {
+fn renewal_always_wins_over_the_earlier_timeout() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let written = put(&mut w, b, "lock", "mine", 30 * SECOND);
@@ -141,7 +142,7 @@ fn a_renewal_always_wins_over_the_time_out_before_it() {
 }
 
 #[test]
-fn a_key_that_is_written_again_has_only_its_new_time() {
+fn rewritten_key_has_only_its_new_ttl() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     put(&mut w, b, "k", "1", SECOND);
@@ -160,7 +161,7 @@ fn a_key_that_is_written_again_has_only_its_new_time() {
 }
 
 #[test]
-fn a_renewal_without_a_time_to_live_makes_a_key_stay() {
+fn renewal_without_a_ttl_makes_a_key_permanent() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     put(&mut w, b, "k", "1", SECOND);
@@ -169,7 +170,7 @@ fn a_renewal_without_a_time_to_live_makes_a_key_stay() {
     assert!(!time_out(&mut w, &[timer]));
     assert_eq!(ttl_ms(&w.get(b, "k").unwrap()), None);
     assert_eq!(read::timers_after(&w.rows, None).count(), 0);
-    // One that has always stayed may get one.
+    // A key that never had a TTL can get one.
     w.put(b, "other", "1");
     assert!(matches!(renew(&mut w, b, "other", SECOND), Answer::Done(_)));
     let timer = last(&w);
@@ -178,9 +179,9 @@ fn a_renewal_without_a_time_to_live_makes_a_key_stay() {
     w.check();
 }
 
-/// Who has lost a lock must not renew it for the one who has it now.
+/// A client that has lost a lock must not renew it for the current holder.
 #[test]
-fn only_the_version_that_is_meant_is_renewed() {
+fn only_the_specified_version_is_renewed() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let ask = |w: &World, seq: Option<u64>, etag: Option<&str>| {
@@ -226,9 +227,9 @@ fn only_the_version_that_is_meant_is_renewed() {
     w.check();
 }
 
-/// The version that a delete uncovers was replaced long ago: its time does not begin again.
+/// The version that a delete uncovers was replaced earlier, so its TTL does not restart.
 #[test]
-fn a_version_that_is_uncovered_stays() {
+fn uncovered_version_has_no_ttl() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let first = put(&mut w, b, "k", "1", SECOND).id;
@@ -248,7 +249,7 @@ fn a_version_that_is_uncovered_stays() {
 }
 
 #[test]
-fn tags_change_without_a_new_time() {
+fn tagging_does_not_reset_the_ttl() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     put(&mut w, b, "k", "1", SECOND);
@@ -263,9 +264,9 @@ fn tags_change_without_a_new_time() {
     assert_eq!(w.get(b, "k"), None);
 }
 
-/// A retention keeps the version; the key ends all the same.
+/// A retention protects the version, but the key still expires.
 #[test]
-fn a_locked_version_is_hidden_when_its_time_is_over_and_not_removed() {
+fn expired_locked_version_is_hidden_but_not_removed() {
     let (mut w, b) = locks::world(None);
     let lock = locks::Lock {
         retention: Some((locks::Mode::Compliance, locks::NOW + 9 * locks::DAY)),
@@ -282,7 +283,7 @@ fn a_locked_version_is_hidden_when_its_time_is_over_and_not_removed() {
 }
 
 #[test]
-fn an_upload_and_a_copy_have_the_time_that_they_ask_for() {
+fn upload_and_copy_get_the_requested_ttl() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let upload = w.create_upload(b, "k");
@@ -328,9 +329,9 @@ fn write(w: &World, b: BucketId, key: &str, data: &str, ttl_ms: u64) -> wire::Wr
     write
 }
 
-/// While a transaction holds the key, nobody knows what will be there. The leader tries again.
+/// While a transaction holds the key, its future value is unknown. The leader retries.
 #[test]
-fn a_time_out_waits_for_the_transaction_that_holds_the_key() {
+fn timeout_waits_for_the_transaction_that_holds_the_key() {
     for committed in [true, false] {
         let mut w = World::new();
         let b = w.bucket(1, Versioning::Off);
@@ -366,7 +367,7 @@ fn a_time_out_waits_for_the_transaction_that_holds_the_key() {
 }
 
 #[test]
-fn every_write_of_a_transaction_has_a_time_of_its_own() {
+fn every_write_of_a_transaction_has_its_own_ttl() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let part = wire::TxnPart {
@@ -385,9 +386,9 @@ fn every_write_of_a_transaction_has_a_time_of_its_own() {
     w.check();
 }
 
-/// Removing a key may take many rows. What one entry does not manage is left to the next.
+/// Removing a key may touch many rows. Work that does not fit in one entry is left to the next.
 #[test]
-fn many_keys_whose_time_is_over_go_in_a_few_entries() {
+fn many_expired_keys_are_removed_in_a_few_entries() {
     let mut w = World::new();
     let mut timers = Vec::new();
     for id in 1..=MAX_TIMED_OUT as u64 {
@@ -413,9 +414,9 @@ fn many_keys_whose_time_is_over_go_in_a_few_entries() {
     w.check();
 }
 
-/// S3 clients notice nothing of it: their writes need no newer version than before.
+/// S3 clients are unaffected: their writes do not need a newer cluster version.
 #[test]
-fn only_times_to_live_need_the_newer_cluster_version() {
+fn only_ttls_need_the_newer_cluster_version() {
     let w = World::new();
     let b = BucketId(1);
     let plain = w.put_body(b, "k", "data", &Conditions::default());

@@ -13,14 +13,14 @@ use crate::state::intent::TxnRef;
 use crate::state::read;
 use crate::types::Versioning;
 
-/// What is under a key, as its clients know it.
+/// A key's value, as its clients know it.
 #[derive(Clone, PartialEq, Debug)]
 struct Known {
     data: String,
     timer: Option<row::TimerName>,
 }
 
-/// What an undecided transaction will make of a key: data and time to live, or nothing.
+/// An undecided transaction's write to a key: data and TTL, or a delete.
 type Planned = (&'static str, Option<(String, u64)>);
 
 struct Model {
@@ -108,7 +108,7 @@ fn step(w: &mut World, dice: &mut Dice, model: &mut Model, b: BucketId, session:
             }
         }
         _ => {
-            // Late, twice, in any order; and now and then the right ones.
+            // Late, duplicated and reordered timeouts, and occasionally the current ones.
             let known = model.keys.values().filter_map(|known| known.timer);
             let all: Vec<_> = model.timers.iter().copied().chain(known).collect();
             if all.is_empty() {
@@ -145,7 +145,7 @@ fn no_history_removes_a_key_by_an_older_timer() {
             sequence: 0,
         };
         for number in 0..400 {
-            // Once it has versions, a bucket never goes back.
+            // Once enabled, versioning cannot be turned off.
             if seed % 3 > 0 && dice.below(40) == 0 && model.undecided.is_none() {
                 b = w.bucket(1, *dice.pick(&versionings[1..]));
             }

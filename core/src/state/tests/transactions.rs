@@ -62,7 +62,7 @@ pub(super) fn absent(w: &World, b: BucketId, key: &str) -> wire::Check {
     }
 }
 
-/// A stage that nobody opened.
+/// A stage that was never opened.
 fn no_stage() -> crate::ids::StageId {
     crate::ids::StageId {
         group: GROUP,
@@ -91,7 +91,7 @@ pub(super) fn finish(txn: &TxnRef, committed: bool) -> Body {
 }
 
 #[test]
-fn a_transaction_in_one_group_happens_whole_or_not_at_all() {
+fn transaction_in_one_group_is_atomic() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     w.put(b, "old", "x");
@@ -120,7 +120,7 @@ fn a_transaction_in_one_group_happens_whole_or_not_at_all() {
         Answer::Refused(Refusal::CheckFailed(0))
     );
     assert!(w.rows == before);
-    // A refusal of the last write takes the first ones back.
+    // Rejecting the last write undoes the earlier ones.
     let claim = wire::WritePut {
         version: sized("e", 10),
         content: chunks(b, "z", no_stage(), 10),
@@ -138,7 +138,7 @@ fn a_transaction_in_one_group_happens_whole_or_not_at_all() {
     let refused = w.propose(Body::Transact(wire::Transact { part: Some(part) }), b"AAA");
     assert_eq!(refused, Answer::Refused(Refusal::StageGone));
     assert!(w.rows == before);
-    // Two contents lie in one payload: it is held until both are gone.
+    // Two contents share one payload, which is kept until both are gone.
     w.delete(b, "a");
     assert_eq!(w.bytes_held(), (1, 0));
     w.delete(b, "b");
@@ -147,7 +147,7 @@ fn a_transaction_in_one_group_happens_whole_or_not_at_all() {
 }
 
 #[test]
-fn an_intent_stops_every_other_write_until_it_is_decided() {
+fn intent_blocks_other_writes_until_it_is_decided() {
     for committed in [true, false] {
         let mut w = World::new();
         let b = w.bucket(1, Versioning::Off);
@@ -192,9 +192,10 @@ fn an_intent_stops_every_other_write_until_it_is_decided() {
     }
 }
 
-/// A prepare without a session could come again after its end and carry an old write out twice.
+/// A prepare without a session could be redelivered after the transaction ended, and apply an old
+/// write twice.
 #[test]
-fn a_prepare_needs_a_session() {
+fn prepare_needs_a_session() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let body = prepare(&txn(1), vec![], vec![write(&w, b, "a", "new", 0)]);
@@ -205,7 +206,7 @@ fn a_prepare_needs_a_session() {
 }
 
 #[test]
-fn readers_take_what_the_coordinator_says() {
+fn readers_follow_the_coordinators_decision() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let s = w.open_session();
@@ -272,7 +273,7 @@ fn readers_take_what_the_coordinator_says() {
 }
 
 #[test]
-fn a_prepared_stage_is_held_and_comes_back_on_abort() {
+fn prepared_stage_is_held_and_released_on_abort() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     let s = w.open_session();
@@ -310,7 +311,7 @@ fn a_prepared_stage_is_held_and_comes_back_on_abort() {
 }
 
 #[test]
-fn there_is_one_decision_and_a_late_pending_changes_nothing() {
+fn decision_is_final_and_a_late_pending_changes_nothing() {
     let mut w = World::new();
     let s = w.open_session();
     let name = |sequence| TxnRef {
@@ -367,7 +368,7 @@ fn there_is_one_decision_and_a_late_pending_changes_nothing() {
     assert_eq!(
         w.done(aborted(&t)),
         Done::Txn(TxnState::Aborted),
-        "somebody gave up waiting"
+        "a waiter aborted it"
     );
     assert_eq!(
         w.command(s, 2, 1, pending(&t), b""),
@@ -393,7 +394,7 @@ fn there_is_one_decision_and_a_late_pending_changes_nothing() {
     assert_eq!(
         w.answer(drop(&t, &[1, 2])),
         not_yet,
-        "what must be tried again closes nothing"
+        "a retryable command closes no sequence"
     );
     let open = Body::OpenSession(wire::OpenSession::default());
     assert!(matches!(w.command(s, 9, 9, open, b""), Answer::Done(_)));
