@@ -1,4 +1,4 @@
-//! The object that CompleteMultipartUpload makes of a list of parts.
+//! Validates the part list of CompleteMultipartUpload and computes the resulting object.
 //!
 //! ```text
 //!   the client's list  --.
@@ -6,8 +6,10 @@
 //!   the upload's kind  --'
 //! ```
 //! Always true:
-//! * numbers rise; every part but the last has at least 5 MiB; every ETag in the list is that of the stored part;
-//! * the checksum is computed from those of the stored parts; checksums that the client sends must be equal.
+//! * part numbers are ascending, every part but the last has at least 5 MiB, and every listed ETag
+//!   matches the stored part;
+//! * the checksum is computed from the stored parts' checksums, and any checksums that the client
+//!   sends must match.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -16,12 +18,12 @@ use super::checksum::{self, Algorithm, Checksum, Kind};
 use super::etag;
 use super::record::PartRecord;
 
-/// Smallest part, except for the last.
+/// Minimum size of every part except the last.
 pub const MIN_PART: u64 = 5 << 20;
-/// Most parts.
+/// Maximum number of parts.
 pub const MAX_PARTS: u32 = 10_000;
 
-/// A line of the client's list.
+/// An entry in the client's list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListedPart {
     pub number: u32,
@@ -43,7 +45,7 @@ pub struct StoredPart {
 }
 
 impl StoredPart {
-    /// As clients see it.
+    /// The size that clients see.
     pub fn size(&self) -> u64 {
         self.record.size(self.stored)
     }
@@ -52,7 +54,7 @@ impl StoredPart {
 /// What the client claims about the whole object.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct WholeClaims {
-    /// `x-amz-checksum-…`, base64, for a composite one with `-N`.
+    /// `x-amz-checksum-…` in base64, with `-N` if it is composite.
     pub checksum: Option<(Algorithm, String)>,
     /// `x-amz-checksum-type`.
     pub kind: Option<Kind>,
@@ -68,7 +70,7 @@ pub enum CompleteError {
     PartNumber,
     #[error("The list of parts was not in ascending order. Parts must be ordered by part number.")]
     Order,
-    /// A part is missing, or has another ETag or checksum.
+    /// A part is missing, or its ETag or checksum does not match.
     #[error(
         "One or more of the specified parts could not be found. The part may not have been uploaded, or the specified entity tag may not match the part's entity tag."
     )]
@@ -80,24 +82,24 @@ pub enum CompleteError {
         size: u64,
         etag: String,
     },
-    /// The upload was created with another kind of checksum.
+    /// The upload was created with a different checksum type.
     #[error(
         "The upload was created using the {0} checksum mode. The complete request must use the same checksum mode."
     )]
     KindDiffers(&'static str),
-    /// The parts have no checksums of the algorithm claimed for the whole.
+    /// The parts have no checksums in the algorithm claimed for the whole object.
     #[error(
-        "The {claimed} of the whole cannot be verified, because the upload was created for {known}. Send \
+        "The object's {claimed} cannot be verified, because the upload was created with {known}. Send \
          x-amz-checksum-algorithm: {claimed} with CreateMultipartUpload."
     )]
     OtherAlgorithm {
         claimed: &'static str,
         known: &'static str,
     },
-    /// The checksum claimed for the whole is not that of the parts.
+    /// The checksum claimed for the object does not match its parts.
     #[error("The {0} you specified did not match the calculated checksum.")]
     Differs(&'static str),
-    /// The size claimed for the whole is not that of the parts.
+    /// The size claimed for the object does not match its parts.
     #[error(
         "The provided 'x-amz-mp-object-size' header does not match what was computed: {0} bytes"
     )]
@@ -108,13 +110,14 @@ pub enum CompleteError {
 pub struct CompletePlan {
     /// With `-N`.
     pub etag: String,
-    /// As clients see it.
+    /// The size that clients see.
     pub size: u64,
     /// After compression and encryption.
     pub stored: u64,
-    /// Of the upload's algorithm and kind; none if a part has no checksum of it (an older version copied such parts).
+    /// Uses the upload's algorithm and type. `None` if a part lacks such a checksum, as parts
+    /// copied by older versions do.
     pub checksum: Option<Checksum>,
-    /// The parts, in order.
+    /// The part numbers, in ascending order.
     pub numbers: Vec<u32>,
     /// Whether a part is compressed.
     pub packed: bool,
@@ -160,7 +163,7 @@ pub fn complete(
         if etag::unquoted(&part.etag) != found.etag {
             return Err(invalid());
         }
-        // A checksum that cannot be verified, because the part has none of that algorithm, is refused.
+        // Reject a checksum that cannot be verified because the part has none in that algorithm.
         if let Some((algorithm, claimed)) = &part.checksum
             && found
                 .record
@@ -189,7 +192,7 @@ pub fn complete(
         return Err(CompleteError::SizeDiffers(size));
     }
     let etags = parts.iter().map(|part| part.etag.as_str());
-    // Every part has an MD5 as its ETag, so another one cannot be in a valid list.
+    // Every part's ETag is an MD5, so a valid list cannot contain anything else.
     let etag = etag::multipart_etag(etags).ok_or(CompleteError::InvalidPart {
         number: parts[0].number,
     })?;
@@ -286,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upload_becomes_the_object_that_its_parts_are() {
+    fn completed_object_is_the_concatenation_of_its_parts() {
         let parts = three();
         let list: Vec<_> = parts.iter().map(listed).collect();
         let plan = complete(&list, &parts, CRC64, &WholeClaims::default()).unwrap();
@@ -313,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_is_wrong_is_refused_with_the_code_of_s3() {
+    fn invalid_part_list_is_rejected_with_the_s3_error() {
         let parts = three();
         let list: Vec<_> = parts.iter().map(listed).collect();
         let go = |list: &[ListedPart]| {
@@ -377,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_claimed_of_the_whole_must_hold() {
+    fn claims_about_the_whole_object_are_verified() {
         let parts = three();
         let list: Vec<_> = parts.iter().map(listed).collect();
         let good = complete(&list, &parts, CRC64, &WholeClaims::default()).unwrap();

@@ -2,7 +2,8 @@
 //!
 //! Conditions of reads are checked here. Those of writes are only parsed here; the core checks them when it applies the write.
 //!
-//! Always true: a condition on a date is ignored beside one on an ETag (RFC 9110, section 13.2.2).
+//! Always true: a date condition is ignored if an ETag condition is present (RFC 9110, section
+//! 13.2.2).
 
 use super::dates;
 
@@ -62,12 +63,12 @@ impl EtagList {
         }
     }
 
-    /// As `If-Match` compares: a weak ETag never matches.
+    /// The comparison for `If-Match`: a weak ETag never matches.
     fn matches_strongly(&self, etag: &str) -> bool {
         self.any || self.tags.iter().any(|tag| !tag.weak && tag.value == etag)
     }
 
-    /// As `If-None-Match` compares.
+    /// The comparison for `If-None-Match`.
     fn matches_weakly(&self, etag: &str) -> bool {
         self.any || self.tags.iter().any(|tag| tag.value == etag)
     }
@@ -106,13 +107,14 @@ pub struct ReadConditions {
     pub if_unmodified_since: Option<u64>,
 }
 
-/// `If-Range`: whether a resumed download goes on with the version that it began with (RFC 9110, section 13.1.5).
+/// `If-Range`: whether a resumed download continues with the version that it started with (RFC
+/// 9110, section 13.1.5).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum IfRange {
     Etag(String),
     /// Seconds since 1970.
     Modified(u64),
-    /// A weak ETag, or unreadable: the whole object is sent.
+    /// A weak ETag or an invalid value. The whole object is sent.
     Never,
 }
 
@@ -122,7 +124,7 @@ impl IfRange {
         if let Some(seconds) = dates::parse_http_date(text) {
             return IfRange::Modified(seconds);
         }
-        // Without quotes, too: SDKs give ETags to their callers so.
+        // Accept unquoted ETags too, because SDKs return them that way.
         let value = match text.strip_prefix('"') {
             Some(rest) => rest.strip_suffix('"'),
             None => Some(text),
@@ -153,7 +155,7 @@ pub enum Verdict {
 }
 
 impl ReadConditions {
-    /// Whether there is none.
+    /// Whether there are no conditions.
     pub fn is_empty(&self) -> bool {
         *self == ReadConditions::default()
     }
@@ -188,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_goes_on_only_in_the_same_version() {
+    fn if_range_matches_only_the_same_version() {
         let holds = |text: &str| IfRange::parse(text).holds("abc-2", 784_111_777_999);
         for same in ["\"abc-2\"", "abc-2", "Sun, 06 Nov 1994 08:49:37 GMT"] {
             assert!(holds(same), "{same}");
@@ -211,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn etags_come_in_all_shapes_clients_send() {
+    fn etag_lists_are_parsed_in_all_forms_that_clients_send() {
         for (text, values) in [
             ("\"abc\"", vec!["abc"]),
             ("abc", vec!["abc"]),
@@ -243,9 +245,9 @@ mod tests {
         );
     }
 
-    /// The table of the S3 user guide, both directions of both pairs.
+    /// Covers the table in the S3 user guide: both outcomes of both header pairs.
     #[test]
-    fn etags_decide_over_dates() {
+    fn etag_conditions_take_precedence_over_dates() {
         let (etag, modified_ms) = ("e", 1_000_999);
         let same = 1_000;
         for (conditions, verdict) in [

@@ -1,6 +1,6 @@
-//! What a copy takes from its source, and what from its request.
+//! Decides which attributes a copy takes from its source and which from its request.
 //!
-//! Always true: a copy of an object onto itself that changes nothing is refused, as in S3.
+//! Always true: copying an object onto itself without any change is rejected, as in S3.
 
 use std::ops::Range;
 
@@ -12,10 +12,10 @@ use super::replica::without_mark;
 /// `x-amz-metadata-directive`, `x-amz-tagging-directive`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Directive {
-    /// Headers and metadata of the source.
+    /// Use the source's headers and metadata.
     #[default]
     Copy,
-    /// Those of the request.
+    /// Use the request's headers and metadata.
     Replace,
 }
 
@@ -50,9 +50,10 @@ pub enum CopyError {
 
 /// The record of the new version.
 ///
-/// `same_object`: source and target are the same key, and no version was named. The checksum of the source stays valid,
-/// because the bytes are the same. `guarded`: the request asks for encryption, which counts as a change, as labels do; the
-/// caller sets the encryption itself. Labels are never copied, as in S3.
+/// `same_object`: source and target are the same key, and no version was specified. The source's
+/// checksum stays valid, because the bytes are the same. `guarded`: the request specifies
+/// encryption, which counts as a change, as labels do; the caller sets the encryption itself.
+/// Labels are never copied, as in S3.
 pub fn record_of_copy(
     source: ObjectRecord,
     source_size: u64,
@@ -79,7 +80,7 @@ pub fn record_of_copy(
         checksum,
         owner: asked.owner,
         encryption: None,
-        // Right if the copy shares the source's bytes; set again if it does not.
+        // Correct if the copy shares the source's bytes; otherwise it is overwritten later.
         compression,
         labels: asked.labels,
     })
@@ -138,7 +139,7 @@ mod tests {
 
     /// rclone sets modification times by copying an object onto itself with REPLACE.
     #[test]
-    fn a_copy_onto_itself_needs_a_change() {
+    fn copy_onto_itself_requires_a_change() {
         let copy =
             |directive, same| record_of_copy(record("a"), 1, directive, record("b"), same, false);
         assert_eq!(copy(Directive::Copy, true), Err(CopyError::OntoItself));
@@ -149,9 +150,9 @@ mod tests {
         assert_eq!(guarded.unwrap(), record("a"), "encrypting is a change");
     }
 
-    /// `aws s3 cp --storage-class` moves objects between classes so.
+    /// This is how `aws s3 cp --storage-class` moves objects between classes.
     #[test]
-    fn labels_are_those_of_the_request() {
+    fn labels_come_from_the_request() {
         let labelled = |content_type, class| ObjectRecord {
             labels: Labels::new(Some(class), None).unwrap(),
             ..record(content_type)
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checksum_of_the_bytes_goes_with_the_bytes() {
+    fn copy_keeps_the_source_checksum() {
         let mut source = record("a");
         source.checksum = Some(Checksum::full(Algorithm::Crc32, vec![1, 2, 3, 4]));
         let copied = record_of_copy(
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_range_names_both_ends_within_the_source() {
+    fn source_range_requires_both_ends_within_the_source() {
         assert_eq!(source_range(None, 10), Ok(0..10));
         assert_eq!(source_range(Some("bytes=0-9"), 10), Ok(0..10));
         assert_eq!(source_range(Some("bytes=3-3"), 10), Ok(3..4));

@@ -1,4 +1,4 @@
-//! CORS rules of a bucket: which pages of other origins may use it from a browser.
+//! A bucket's CORS rules: which origins may use it from a browser.
 //!
 //! ```text
 //!   OPTIONS, Origin, Access-Control-Request-*  --> the first rule that allows all of it, or none   (preflight)
@@ -6,7 +6,7 @@
 //! ```
 //! Always true: rules only tell a browser what it may show to a page. They grant no permission.
 
-/// Most rules of a bucket, as in S3.
+/// Maximum rules per bucket, as in S3.
 const MAX_RULES: usize = 100;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -15,13 +15,13 @@ pub struct CorsRule {
     pub id: Option<String>,
     /// `https://example.org`, `https://*.example.org`, `*`.
     pub origins: Vec<String>,
-    /// Of GET, PUT, POST, DELETE, HEAD.
+    /// Any of GET, PUT, POST, DELETE and HEAD.
     pub methods: Vec<String>,
-    /// Headers that a page may send; `*` stands for any run of characters.
+    /// Headers that a page may send. `*` matches any sequence of characters.
     pub headers: Vec<String>,
-    /// Headers of answers that a page may read.
+    /// Response headers that a page may read.
     pub exposed: Vec<String>,
-    /// How long a browser may cache the answer to a preflight.
+    /// How long a browser may cache a preflight response.
     pub max_age_seconds: Option<u32>,
 }
 
@@ -39,11 +39,11 @@ pub enum CorsError {
         "ExposeHeader \"{0}\" contains wildcard. We currently do not support wildcard for ExposeHeader."
     )]
     Exposed(String),
-    #[error("The ID of a rule has at most 255 characters")]
+    #[error("A rule ID can have at most 255 characters")]
     Id,
 }
 
-/// Checks rules before they are kept.
+/// Validates rules before they are stored.
 pub fn check(rules: &[CorsRule]) -> Result<(), CorsError> {
     if rules.is_empty() || rules.len() > MAX_RULES {
         return Err(CorsError::Malformed);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_that_allows_it_counts() {
+    fn first_matching_rule_wins() {
         let rules = [
             rule(&["https://a.org"], &["GET"], &[]),
             rule(
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_star_stands_for_any_run_of_characters() {
+    fn wildcard_matches_any_sequence_of_characters() {
         for (pattern, text, does) in [
             ("*", "", true),
             ("a*a", "a", false),
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_make_no_sense_are_refused() {
+    fn invalid_rules_are_rejected() {
         let good = rule(&["*"], &["GET"], &[]);
         assert_eq!(check(std::slice::from_ref(&good)), Ok(()));
         assert_eq!(check(&vec![good.clone(); 100]), Ok(()));

@@ -1,4 +1,4 @@
-//! Dates in the formats of S3. Everywhere else a date is seconds or milliseconds since 1970.
+//! S3's date formats. Everywhere else, a date is seconds or milliseconds since 1970.
 //!
 //! ```text
 //!   HTTP          Wed, 21 Oct 2015 07:28:00 GMT      headers (Last-Modified, If-Modified-Since, Date)
@@ -6,7 +6,8 @@
 //!   RFC 3339      2015-10-21T07:28:00.000Z           XML bodies, x-amz-object-lock-retain-until-date
 //!   log           21/Oct/2015:07:28:00 +0000         lines of access logs; 2015-10-21-07-28-00 in the names of their objects
 //! ```
-//! Always true: a date that is written here parses to the same second; years outside 1970..=9999 are refused.
+//! Always true: a date formatted here parses back to the same second; years outside 1970..=9999 are
+//! rejected.
 
 /// A date in UTC.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -130,7 +131,7 @@ fn as_fixdate(text: &str) -> Option<String> {
         [_, date, time, "GMT"] => {
             let (day, rest) = date.split_once('-')?;
             let (month, year) = rest.split_once('-')?;
-            // No date of this protocol is older than 1970.
+            // No date in this protocol is earlier than 1970.
             let century = if number(year, 0..2)? < 70 { "20" } else { "19" };
             Some(format!("---, {day} {month} {century}{year} {time} GMT"))
         }
@@ -192,7 +193,7 @@ pub fn parse_amz_date(text: &str) -> Option<u64> {
     })
 }
 
-/// `2015-10-21-07-28-00`, as the names of log objects have it.
+/// `2015-10-21-07-28-00`, as used in the names of log objects.
 pub fn dashed(seconds: u64) -> String {
     let c = civil(seconds);
     let mut out = String::with_capacity(19);
@@ -204,7 +205,7 @@ pub fn dashed(seconds: u64) -> String {
     out
 }
 
-/// Writes `21/Oct/2015:07:28:00 +0000`, as the lines of access logs have it.
+/// Writes `21/Oct/2015:07:28:00 +0000`, as used in access log lines.
 pub fn write_log_date(out: &mut String, seconds: u64) {
     let c = civil(seconds);
     digits(out, c.day, 2);
@@ -219,7 +220,7 @@ pub fn write_log_date(out: &mut String, seconds: u64) {
     out.push_str(" +0000");
 }
 
-/// `2015-10-21T07:28:00.123Z` of milliseconds.
+/// Formats milliseconds as `2015-10-21T07:28:00.123Z`.
 pub fn rfc3339(ms: u64) -> String {
     let mut out = String::with_capacity(24);
     write_rfc3339(&mut out, ms);
@@ -295,7 +296,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_three_forms_are_as_the_wire_has_them() {
+    fn dates_are_formatted_in_the_three_wire_formats() {
         let seconds = 1_445_412_480;
         assert_eq!(http_date(seconds), "Wed, 21 Oct 2015 07:28:00 GMT");
         assert_eq!(amz_date(seconds), "20151021T072800Z");
@@ -304,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn dates_that_do_not_exist_are_refused() {
+    fn invalid_dates_are_rejected() {
         for bad in [
             "20150230T000000Z",
             "20151301T000000Z",
@@ -333,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn old_forms_of_http_dates_are_read() {
+    fn obsolete_http_date_formats_are_parsed() {
         for text in [
             "Sun, 06 Nov 1994 08:49:37 GMT",
             "Sunday, 06-Nov-94 08:49:37 GMT",
@@ -348,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn dates_of_the_internet_are_read_in_any_zone() {
+    fn rfc3339_dates_are_parsed_with_any_offset() {
         let at = 1_445_412_480_000;
         for (text, ms) in [
             ("2015-10-21T07:28:00Z", at),
@@ -378,7 +379,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_second_is_read_back(seconds in 0..=LAST) {
+        fn every_second_round_trips(seconds in 0..=LAST) {
             prop_assert_eq!(parse_amz_date(&amz_date(seconds)), Some(seconds));
             prop_assert_eq!(parse_http_date(&http_date(seconds)), Some(seconds));
             prop_assert_eq!(parse_rfc3339(&rfc3339(seconds * 1_000 + 7)), Some(seconds * 1_000 + 7));

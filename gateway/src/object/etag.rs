@@ -36,7 +36,7 @@ pub fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
 }
 
 /// The ETag of a multipart object: MD5 over the binary MD5s of its parts, then their number.
-/// `None` when a part's ETag is no MD5.
+/// `None` if a part's ETag is not an MD5.
 pub fn multipart_etag<'a>(parts: impl ExactSizeIterator<Item = &'a str>) -> Option<String> {
     let count = parts.len();
     let mut digest = Md5::new();
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_multipart_etag_is_the_md5_of_md5s() {
+    fn multipart_etag_is_the_md5_of_md5s() {
         // Two parts, "a" and "b", checked against `printf '%s' … | xxd -r -p | md5sum`.
         let parts = [
             "0cc175b9c0f1b6a831c399e269772661",
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_come_off_only_in_pairs() {
+    fn quotes_are_removed_only_in_pairs() {
         assert_eq!(unquoted("\"abc\""), "abc");
         assert_eq!(unquoted("abc"), "abc");
         assert_eq!(unquoted("\"abc"), "\"abc");

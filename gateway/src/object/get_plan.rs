@@ -1,9 +1,9 @@
-//! Which bytes a GET or HEAD asks for: the whole object, a range, or a part.
+//! Determines which bytes a GET or HEAD requests: the whole object, a range, or a part.
 //!
 //! Always true:
 //! * a `Range` that S3 does not understand (several ranges, other units, first after last) is ignored;
-//! * a range outside the object is refused with 416;
-//! * the planned bytes lie within the object.
+//! * a range outside the object is rejected with 416;
+//! * the planned range is within the object.
 
 use std::ops::Range;
 
@@ -31,7 +31,7 @@ impl AskedRange {
         }
     }
 
-    /// The bytes within an object of `size`; `None`: there are none.
+    /// The requested bytes within an object of `size`, or `None` if the range is unsatisfiable.
     pub fn within(self, size: u64) -> Option<Range<u64>> {
         match self {
             AskedRange::FromTo(first, last) if first < size => Some(first..last.min(size - 1) + 1),
@@ -52,7 +52,7 @@ fn number(text: &str) -> Option<u64> {
     Some(text.parse().unwrap_or(u64::MAX))
 }
 
-/// What a read asks for.
+/// The range or part that a read requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Ask {
     /// `Range`, if S3 understands it.
@@ -83,13 +83,13 @@ pub struct GetPlan {
     pub range: Range<u64>,
     /// Status 206, with `Content-Range`.
     pub partial: bool,
-    /// Whether the whole object is sent. Only then its checksum is, too.
+    /// Whether the whole object is sent. Its checksum is sent only in that case.
     pub whole: bool,
 }
 
 impl GetPlan {
-    /// Plans a read of an object of `size`. `parts`: numbers and sizes of a multipart object, empty for others;
-    /// needed only if a part is asked for.
+    /// Plans a read of an object of `size`. `parts` has the numbers and sizes of a multipart
+    /// object's parts and is empty otherwise; it is needed only if a part is requested.
     pub fn new(ask: Ask, size: u64, parts: &[(u32, u64)]) -> Result<GetPlan, GetError> {
         match ask {
             Ask {
@@ -173,7 +173,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn ranges_are_read_as_s3_reads_them() {
+    fn ranges_are_parsed_like_s3() {
         for (text, range) in [
             ("bytes=0-0", Some(AskedRange::FromTo(0, 0))),
             ("bytes=5-", Some(AskedRange::From(5))),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_outside_the_object_is_refused() {
+    fn range_outside_the_object_is_rejected() {
         let plan = |text: &str, size| {
             GetPlan::new(
                 Ask {
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_is_found_by_its_number() {
+    fn part_is_found_by_its_number() {
         let parts = [(1, 5), (3, 7), (9, 1)];
         let plan = |part, size, parts: &[_]| {
             GetPlan::new(
@@ -267,9 +267,9 @@ mod tests {
     }
 
     proptest! {
-        /// No header takes a plan outside the object.
+        /// No header can produce a range outside the object.
         #[test]
-        fn every_plan_lies_within_the_object(text in "bytes=[0-9]{0,22}-[0-9]{0,22}", size in any::<u64>()) {
+        fn every_planned_range_is_within_the_object(text in "bytes=[0-9]{0,22}-[0-9]{0,22}", size in any::<u64>()) {
             let ask = Ask { range: AskedRange::parse(&text), part: None };
             if let Ok(plan) = GetPlan::new(ask, size, &[]) {
                 prop_assert!(plan.range.start <= plan.range.end && plan.range.end <= size);

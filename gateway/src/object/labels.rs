@@ -1,7 +1,8 @@
-//! What a client says of an object and gets back, without an effect here: storage class and website redirect.
+//! Attributes that are stored and returned but have no effect: storage class and website redirect.
 //!
-//! Always true: the class is a label, because every object is stored alike. Classes of archives are refused: clients skip such
-//! objects when they sync, since S3 cannot read them at once.
+//! Always true: the class is only a label, because all objects are stored the same way. Archive
+//! classes are rejected: clients skip such objects when they sync, since S3 cannot read them
+//! immediately.
 
 /// The class of an object without a label.
 pub const STANDARD: &str = "STANDARD";
@@ -37,7 +38,7 @@ pub enum LabelError {
 }
 
 impl Labels {
-    /// From the headers of a write; empty ones say nothing.
+    /// Parses the headers of a write. Empty headers are ignored.
     pub fn new(class: Option<&str>, redirect: Option<&str>) -> Result<Labels, LabelError> {
         let class = class.filter(|class| !class.is_empty());
         if class.is_some_and(|class| !CLASSES.contains(&class)) {
@@ -64,7 +65,7 @@ impl Labels {
             .filter(|class| *class != STANDARD)
     }
 
-    /// As lists show it.
+    /// The class as shown in listings.
     pub fn class(&self) -> &str {
         self.storage_class.as_deref().unwrap_or(STANDARD)
     }
@@ -76,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classes_are_labels_but_for_those_of_archives() {
+    fn storage_classes_are_accepted_except_archive_classes() {
         let class = |text| Labels::new(Some(text), None);
         for text in ["STANDARD_IA", "ONEZONE_IA", "GLACIER_IR"] {
             let labels = class(text).unwrap();
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redirect_is_a_path_or_an_address() {
+    fn redirect_must_be_a_path_or_url() {
         let redirect = |text: &str| Labels::new(None, Some(text)).map(|labels| labels.redirect);
         for text in ["/elsewhere", "http://a.test/", "https://a.test/b?c"] {
             assert_eq!(redirect(text), Ok(Some(text.to_owned())));

@@ -1,18 +1,18 @@
-//! What all LIST calls share: page sizes, and the encoding of names.
+//! Page sizes and name encoding, shared by all LIST calls.
 //!
-//! Always true: a page has at most 1000 lines. A page of size 0 is empty and not truncated.
+//! Always true: a page has at most 1000 entries. A page of size 0 is empty and not truncated.
 
 use std::borrow::Cow;
 
 /// S3's largest page.
 pub const MAX_PAGE: u32 = 1_000;
 
-/// S3 reduces sizes over 1000, and refuses negative ones.
+/// S3 caps sizes at 1000, and rejects negative ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PageSize {
-    /// The size in the answer.
+    /// The size reported in the response.
     pub asked: u32,
-    /// The number of lines to list.
+    /// The number of entries to list.
     pub lines: u32,
 }
 
@@ -44,7 +44,8 @@ impl Naming {
     }
 }
 
-/// As S3 encodes names: letters, digits and `-_.*/` stay, a space becomes `+`, the rest `%XX`.
+/// Encodes a name as S3 does: letters, digits and `-_.*/` are kept, a space becomes `+`, and
+/// everything else becomes `%XX`.
 fn url_encode(name: &str) -> String {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     let mut out = String::with_capacity(name.len());
@@ -69,9 +70,9 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// Ceph's CVE-2018-16846 was a page without a bound.
+    /// Ceph's CVE-2018-16846 was caused by an unbounded page size.
     #[test]
-    fn a_page_is_bounded_whatever_is_asked_for() {
+    fn page_size_is_always_bounded() {
         assert_eq!(PageSize::new(None).unwrap().lines, 1_000);
         assert_eq!(PageSize::new(Some(0)).unwrap().lines, 0);
         assert_eq!(PageSize::new(Some(1_001)).unwrap().lines, 1_000);

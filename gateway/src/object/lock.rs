@@ -12,7 +12,7 @@ pub enum LockError {
     /// The bucket has no object lock.
     #[error("Bucket is missing Object Lock Configuration")]
     NoLock,
-    /// The same, for a call that asks for the bucket's configuration.
+    /// The same, for a call that reads the bucket's configuration.
     #[error("Object Lock configuration does not exist for this bucket")]
     NotConfigured,
     /// The version never had a retention, or a legal hold.
@@ -132,7 +132,7 @@ mod tests {
     const NOW: u64 = 1_445_412_480_000;
 
     #[test]
-    fn a_retention_is_whole_and_ahead_or_refused() {
+    fn retention_requires_a_mode_and_a_future_date() {
         let parse = |mode, until| parse(mode, until, None, NOW).map(|lock| lock.retention);
         let ahead = Some("2015-10-21T07:28:00.001Z");
         assert_eq!(parse(None, None), Ok(None));
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_is_on_or_off() {
+    fn legal_hold_is_on_or_off() {
         let hold = |text| parse(None, None, Some(text), NOW).map(|lock| lock.hold);
         assert_eq!(hold("ON"), Ok(Some(true)));
         assert_eq!(hold("OFF"), Ok(Some(false)));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_has_one_length_within_s3s_limits() {
+    fn default_retention_has_one_period_within_s3_limits() {
         let default = |days, years| default_retention(LockMode::Governance, days, years);
         let period = |days, years| default(days, years).map(|d| d.map(|d| d.period));
         assert_eq!(period(Some(36_500), None), Ok(Some(Period::Days(36_500))));

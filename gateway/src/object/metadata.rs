@@ -44,7 +44,7 @@ impl UserMetadata {
         Ok(UserMetadata(entries))
     }
 
-    /// From a record. It was checked when it was written.
+    /// From a stored record, which was validated when it was written.
     pub fn stored(entries: Vec<(String, String)>) -> UserMetadata {
         UserMetadata(entries)
     }
@@ -72,7 +72,7 @@ impl UserMetadata {
         })
     }
 
-    /// Whether there is none.
+    /// Whether there are no entries.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -146,7 +146,8 @@ fn unquote(data: &str) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// The text for a header: printable ASCII stays, anything else becomes words of at most 75 characters.
+/// Encodes a value for a header. Printable ASCII is unchanged; anything else becomes RFC 2047 words
+/// of at most 75 characters.
 pub fn encode(value: &str) -> String {
     if value.bytes().all(|b| (b' '..=b'~').contains(&b)) && !value.contains("=?") {
         return value.to_owned();
@@ -199,7 +200,7 @@ mod tests {
         }
     }
 
-    /// The limit itself is taken, one byte more is not.
+    /// Exactly the limit is accepted, and one more byte is rejected.
     #[test]
     fn metadata_has_at_most_2048_bytes() {
         let entry = |bytes: usize| vec![("name".to_owned(), "v".repeat(bytes - 4))];
@@ -216,9 +217,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a client stores, what we send back is a header line of printable ASCII that means the same.
+        /// Any stored value is returned as an equivalent header line of printable ASCII.
         #[test]
-        fn values_survive_the_way_out_and_in(value in "[^\\r\\n\\x00]{0,200}") {
+        fn values_round_trip_through_header_encoding(value in "[^\\r\\n\\x00]{0,200}") {
             let sent = encode(&value);
             prop_assert!(sent.bytes().all(|b| (b' '..=b'~').contains(&b)));
             prop_assert!(sent.split(' ').filter(|w| w.starts_with("=?")).all(|w| w.len() <= 75));

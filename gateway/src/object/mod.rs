@@ -1,8 +1,9 @@
 //! The rules of S3 as pure functions: values in, values out.
 //!
-//! Nothing here knows a clock, a disk or a socket; of the core only plain values (`Lock`). A file is named after what it
-//! decides: which bytes a range asks for (`get_plan`), whether a condition holds (`conditions`), which object a list of
-//! parts makes (`complete_plan`).
+//! Nothing here uses a clock, a disk or a socket, and only plain values (`Lock`) come from the
+//! core. Each file is named after what it decides: which bytes a range selects (`get_plan`),
+//! whether a condition holds (`conditions`), which object a list of parts produces
+//! (`complete_plan`).
 
 pub mod acl;
 pub mod attributes;

@@ -50,7 +50,8 @@ impl ObjectKey {
 
 /// Checks the name of a new bucket: S3's rules for general purpose buckets, and reserved names.
 ///
-/// Names that are only looked up need no check: no bucket has an invalid name, so the answer is NoSuchBucket.
+/// Names that are only looked up need no check: no bucket has an invalid name, so the result is
+/// NoSuchBucket.
 pub fn check_bucket_name(name: &str) -> Result<(), NameError> {
     match broken_rule(name) {
         None => Ok(()),
@@ -61,7 +62,7 @@ pub fn check_bucket_name(name: &str) -> Result<(), NameError> {
     }
 }
 
-/// Beginnings and ends that S3 keeps for names of its own.
+/// Prefixes and suffixes that S3 reserves.
 const RESERVED_STARTS: [&str; 2] = ["xn--", "sthree-"];
 const RESERVED_ENDS: [&str; 5] = ["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
 
@@ -94,7 +95,7 @@ fn broken_rule(name: &str) -> Option<String> {
         ));
     }
     if name.contains("..") {
-        return Some("two dots must not stand side by side".to_owned());
+        return Some("it must not contain two dots in a row".to_owned());
     }
     if name.parse::<std::net::Ipv4Addr>().is_ok() {
         return Some("it must not look like an IP address".to_owned());
@@ -113,7 +114,7 @@ fn broken_rule(name: &str) -> Option<String> {
         .then(|| "the name is reserved for the server itself".to_owned())
 }
 
-/// The end of the message: a valid name that is as near as possible.
+/// The end of the error message, which suggests the closest valid name.
 fn would_work(name: &str) -> String {
     let plain: String = name
         .chars()
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_name_is_told_its_rule_and_a_name_that_works() {
+    fn invalid_name_error_states_the_rule_and_suggests_a_valid_name() {
         for (name, why, valid) in [
             ("my_bucket", "the character `_`", "my-bucket"),
             ("MyBucket", "the capital letter `M`", "mybucket"),
@@ -221,9 +222,10 @@ mod tests {
         assert!(nothing.ends_with("are allowed"), "{nothing}");
     }
 
-    /// Exactly the limit is taken, one byte more is not, and bytes are counted, not characters.
+    /// Exactly the limit is accepted, and one more byte is rejected. The limit counts bytes, not
+    /// characters.
     #[test]
-    fn a_key_has_1_to_1024_bytes() {
+    fn key_has_1_to_1024_bytes() {
         assert_eq!(ObjectKey::new(""), Err(NameError::EmptyKey));
         assert!(ObjectKey::new("k".repeat(1024)).is_ok());
         assert_eq!(ObjectKey::new("k".repeat(1025)), Err(NameError::KeyTooLong));
@@ -231,7 +233,7 @@ mod tests {
         assert_eq!(ObjectKey::new("ä".repeat(513)), Err(NameError::KeyTooLong));
     }
 
-    /// What would be dangerous in a path is an ordinary key.
+    /// Strings that would be dangerous in a path are ordinary keys.
     #[test]
     fn keys_are_opaque() {
         for key in [

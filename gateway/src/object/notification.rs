@@ -1,14 +1,16 @@
-//! Rules of a bucket that say which events a target is told of.
+//! A bucket's notification rules: which events are sent to which target.
 //!
 //! ```text
 //!   rule   arn:minikv:sqs::hooks:webhook     s3:ObjectCreated:*      prefix in/      suffix .jpg      since TOKEN
 //! ```
 //! Always true:
-//! * a change is in one rule of a bucket at most: rules that overlap are refused, as in AWS;
-//! * a rule asks for nothing that never happens here;
-//! * a rule tells of what came after it was put (`since`).
+//! * a change matches at most one rule of a bucket, because overlapping rules are rejected, as in
+//!   AWS;
+//! * a rule cannot subscribe to an event that minikv never emits;
+//! * a rule reports only changes made after it was put (`since`).
 //!
-//! Elsewhere: the words of an event (`s3_event`), the XML of rules (`s3::notification`), deliveries (`outbound`).
+//! Elsewhere: the event format (`s3_event`), the rules' XML (`s3::notification`), delivery
+//! (`outbound`).
 
 use std::collections::BTreeSet;
 
@@ -20,7 +22,7 @@ use super::record::RecordError;
 use super::s3_event::EventName;
 
 const MAX_RULES: usize = 100;
-/// Of an id, a prefix and a suffix.
+/// Maximum length of an ID, prefix or suffix.
 const MAX_LENGTH: usize = 1024;
 
 const ALL: [EventName; 9] = [
@@ -35,44 +37,45 @@ const ALL: [EventName; 9] = [
     EventName::Tagging,
 ];
 
-/// What somebody asks for.
+/// A subscription of a target to events.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Rule {
     pub id: String,
-    /// The target, as it was put.
+    /// The target's ARN, as submitted.
     pub arn: String,
-    /// Names of events, or beginnings that end with `*`.
+    /// Event names, or prefixes followed by `*`.
     pub events: Vec<String>,
     pub prefix: Option<String>,
     pub suffix: Option<String>,
-    /// It tells of changes that come after this.
+    /// Only changes after this feed position are reported.
     pub since: FeedToken,
-    /// `s3:ObjectCreated:Put` means PutObject alone. In a rule from before cluster version 7 it includes copies and forms.
+    /// Whether `s3:ObjectCreated:Put` means only PutObject. In a rule from before cluster version
+    /// 7, it includes copies and form uploads.
     pub exact_put: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RuleError {
     #[error(
-        "The ARN {0} names no target: write arn:minikv:sqs::NAME:webhook, where NAME is a target that `minikv target ls` shows"
+        "The ARN {0} does not identify a target: use arn:minikv:sqs::NAME:webhook, where NAME is a target listed by `minikv target ls`"
     )]
     Arn(String),
     #[error("The event {0} is not supported for notifications{1}")]
     Event(String, &'static str),
-    #[error("A notification configuration has at most {MAX_RULES} rules")]
+    #[error("A notification configuration can have at most {MAX_RULES} rules")]
     TooMany,
-    #[error("An id, a prefix and a suffix have at most {MAX_LENGTH} bytes")]
+    #[error("An ID, prefix or suffix can have at most {MAX_LENGTH} bytes")]
     TooLong,
     #[error("Same ID used for multiple configurations. IDs must be unique: {0}")]
     SameId(String),
     #[error(
-        "Configurations overlap: {0} and {1} share an event type, and keys with both their prefixes and suffixes"
+        "Configurations overlap: {0} and {1} share an event type, and their prefixes and suffixes can match the same key"
     )]
     Overlap(String, String),
 }
 
 pub mod wire {
-    //! Rules as bytes, within the settings of a bucket. Numbers are final.
+    //! The stored format of rules in a bucket's settings. Field numbers must never change.
 
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Rules {
@@ -92,14 +95,14 @@ pub mod wire {
         pub prefix: Option<String>,
         #[prost(string, optional, tag = "5")]
         pub suffix: Option<String>,
-        /// A token of the feed.
+        /// A change feed token.
         #[prost(bytes = "bytes", tag = "6")]
         pub since: bytes::Bytes,
         #[prost(bool, tag = "7")]
         pub exact_put: bool,
     }
 
-    /// Of the settings of a bucket, these alone.
+    /// Only the notification field of a bucket's settings.
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Settings {
         #[prost(message, optional, tag = "27")]
@@ -127,7 +130,7 @@ impl Rule {
         }
     }
 
-    /// Whether the rule's target is told of a change that is this event.
+    /// Whether the rule's target is notified of this change and event.
     pub fn wants(&self, event: EventName, change: &KeyChange) -> bool {
         self.has_event(event)
             && change
@@ -139,7 +142,8 @@ impl Rule {
             && self.since.is_before(change)
     }
 
-    /// The name under which it reports an event. A receiver that subscribed to `Put` alone expects no other name.
+    /// The name that the rule reports an event under. A receiver that subscribed only to `Put`
+    /// expects no other name.
     pub fn name_of(&self, event: EventName) -> EventName {
         match event {
             EventName::Copy | EventName::Post if !self.exact_put && !self.names(event) => {
@@ -162,8 +166,8 @@ impl Rule {
         self.events.iter().any(|pattern| event.is(pattern))
     }
 
-    /// The same rule, which goes on from where one of these was that tells of the same. Clients put all rules again to change one, and some
-    /// leave their ids out.
+    /// Returns this rule with the feed position of an equivalent rule in `before`, if any. Clients
+    /// resubmit all rules to change one, and some omit the IDs.
     pub fn going_on_from(&self, before: &[Rule]) -> Rule {
         let told = |rule: &Rule| {
             let (prefix, suffix) = (rule.prefix.clone(), rule.suffix.clone());
@@ -206,10 +210,10 @@ impl Rule {
     }
 }
 
-/// What to ask for instead of an event that others have.
+/// A hint for an event that other stores support but minikv does not.
 fn instead_of(event: &str) -> &'static str {
     if event.starts_with("s3:ObjectAccessed:") {
-        ": minikv tells of changes, not of reads (`mc event add` asks for them unless it is given --event put,delete)"
+        ": minikv reports changes, not reads (`mc event add` subscribes to reads unless you pass --event put,delete)"
     } else {
         ""
     }
@@ -223,7 +227,7 @@ pub fn replacing(before: &[Rule], rules: &[Rule]) -> Vec<Rule> {
         .collect()
 }
 
-/// Refuses rules that AWS refuses, and those that would never tell of anything.
+/// Rejects rules that AWS rejects, and rules that would never report anything.
 pub fn check(rules: &[Rule]) -> Result<(), RuleError> {
     if rules.len() > MAX_RULES {
         return Err(RuleError::TooMany);
@@ -273,7 +277,7 @@ pub(super) fn of_wire(stored: Option<wire::Rules>) -> Result<Vec<Rule>, RecordEr
     rules.into_iter().map(rule).collect()
 }
 
-/// The rules in the settings of a bucket. The other settings are passed over.
+/// Decodes the rules from a bucket's settings, skipping the other fields.
 pub fn of_settings(settings: &Bytes) -> Result<Vec<Rule>, RecordError> {
     let stored = wire::Settings::decode(settings.clone()).map_err(RecordError::new)?;
     of_wire(stored.notifications)
@@ -326,9 +330,9 @@ pub(crate) mod tests {
         }
     }
 
-    /// Users of MinIO have its ARNs in their scripts.
+    /// MinIO users have its ARNs in their scripts.
     #[test]
-    fn an_arn_names_a_target_in_the_words_of_minio_or_minikv() {
+    fn target_arn_can_use_the_minio_or_minikv_form() {
         let target = |arn: &str| {
             let arn = arn.to_owned();
             let rule = Rule {
@@ -358,7 +362,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_rule_tells_of_its_events_and_keys_from_its_beginning_on() {
+    fn rule_matches_its_events_and_keys_after_its_start_position() {
         let mut rule = rule("a", &["s3:ObjectCreated:*"], "in/", ".jpg");
         let wants = |rule: &Rule, key, index| rule.wants(EventName::Put, &put(key, index));
         assert!(wants(&rule, "in/a.jpg", 5));
@@ -368,9 +372,9 @@ pub(crate) mod tests {
         assert!(!wants(&rule, "in/a.jpg", 5) && wants(&rule, "in/a.jpg", 6));
     }
 
-    /// What waits for a target that is down is not lost when another rule is added.
+    /// Events queued for a target that is down are not lost when another rule is added.
     #[test]
-    fn a_rule_that_is_put_again_goes_on() {
+    fn resubmitted_rule_keeps_its_feed_position() {
         let mut known = rule("a", &["s3:ObjectCreated:*"], "in/", "");
         known.since.pass(&put("", 5));
         let again = rule("another-id", &["s3:ObjectCreated:*"], "in/", "");
@@ -404,7 +408,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn rules_that_overlap_are_refused() {
+    fn overlapping_rules_are_rejected() {
         let (all, created) = ("s3:ObjectCreated:*", "s3:ObjectCreated:Put");
         let removed = "s3:ObjectRemoved:*";
         let both = |one: Rule, two: Rule| check(&[one, two]);
@@ -427,9 +431,9 @@ pub(crate) mod tests {
         assert_eq!(same, Err(RuleError::SameId("a".to_owned())));
     }
 
-    /// Nobody waits for an event that never comes.
+    /// Otherwise a user would wait for an event that never arrives.
     #[test]
-    fn events_that_never_happen_are_refused_with_what_to_ask_for() {
+    fn unsupported_events_are_rejected_with_a_hint() {
         for (event, instead) in [
             ("s3:ObjectAccessed:*", "--event put,delete"),
             ("s3:Replication:*", ""),

@@ -1,14 +1,16 @@
-//! Where a browser finds a port of this server: the S3 port for the console's pages, the console for the S3 port's CORS headers.
+//! The browser-facing address of a port: the S3 port for console pages, and the console for the S3
+//! port's CORS headers.
 //!
 //! ```text
-//!   a setting (`s3-url`, `console-url`)       where a proxy or another name stands before the port
-//!   otherwise                                 the host that the browser has asked, at the number of the port
+//!   a setting (`s3-url`, `console-url`)       if the port is behind a proxy or has another name
+//!   otherwise                                 the host that the browser requested, with the port's number
 //! ```
-//! Always true: an address holds nothing but scheme, host and port. It is written into headers, and a Host header can hold anything.
+//! Always true: an address contains only a scheme, host and port. It is written into headers, and a
+//! Host header can contain anything.
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Address {
-    /// What the setting says.
+    /// The configured URL.
     url: Option<String>,
     https: bool,
     port: u16,
@@ -16,7 +18,7 @@ pub struct Address {
 
 impl Address {
     pub fn new(url: Option<&str>, https: bool, port: u16) -> Address {
-        // Browsers write origins in lower case, without a slash at the end.
+        // Browsers send origins in lowercase, without a trailing slash.
         let written = |url: &str| url.trim_end_matches('/').to_ascii_lowercase();
         Address {
             url: url.map(written),
@@ -25,7 +27,8 @@ impl Address {
         }
     }
 
-    /// For a browser that has sent this Host header to another port of the server. `None`: the header names no host.
+    /// The address for a browser that sent this Host header to another port of the server. `None`
+    /// if the header is not a valid host.
     pub fn beside(&self, host: &str) -> Option<String> {
         if let Some(url) = &self.url {
             return Some(url.clone());
@@ -64,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_other_port_is_at_the_host_that_was_asked() {
+    fn other_port_uses_the_requested_host() {
         let beside = |host: &str| Address::new(None, false, 9000).beside(host);
         for (host, address) in [
             ("localhost:9001", "http://localhost:9000"),
@@ -81,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_says_where_a_port_is_behind_a_proxy() {
+    fn configured_url_overrides_the_requested_host() {
         let named = Address::new(Some("https://S3.example.org/"), false, 9000);
         let address = named.beside("console.example.org");
         assert_eq!(address.as_deref(), Some("https://s3.example.org"));

@@ -1,14 +1,15 @@
-//! PublicAccessBlock: which public access a bucket's owner rules out, whatever policies and ACLs say.
+//! PublicAccessBlock: the public access that a bucket's owner blocks, regardless of policies and
+//! ACLs.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PublicAccessBlock {
-    /// New public ACLs are refused.
+    /// New public ACLs are rejected.
     pub block_public_acls: bool,
     /// Public ACLs have no effect.
     pub ignore_public_acls: bool,
-    /// New public policies are refused.
+    /// New public policies are rejected.
     pub block_public_policy: bool,
-    /// A public policy lets in nobody from outside the bucket's tenant.
+    /// A public policy grants no access from outside the bucket's tenant.
     pub restrict_public_buckets: bool,
 }
 
@@ -20,7 +21,7 @@ impl PublicAccessBlock {
         restrict_public_buckets: true,
     };
 
-    /// As a bucket's settings store it.
+    /// The bitmask stored in a bucket's settings.
     pub(super) fn bits(self) -> u32 {
         u32::from(self.block_public_acls)
             | u32::from(self.ignore_public_acls) << 1

@@ -1,17 +1,17 @@
 //! How the body of a write is stored. Decided before its first byte is read.
 //!
-//! Always true: a body with a declared length that is too large is refused before a byte of it is stored.
+//! Always true: a body whose declared length is too large is rejected before any of it is stored.
 
 /// Largest single PUT or part, as in S3.
 pub const MAX_BODY: u64 = 5 << 30;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PutPlan {
-    /// Collected and sent within the entry; at most as long as the inline limit.
+    /// Buffered and stored in the Raft entry. No longer than the inline limit.
     Inline { len: u64 },
     /// Streamed into a stage.
     Staged { len: u64 },
-    /// Length unknown: collected, and staged once it is longer than the inline limit.
+    /// Unknown length: buffered, and staged once it exceeds the inline limit.
     Undeclared,
 }
 
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_length_decides_how_a_body_travels() {
+    fn length_determines_whether_a_body_is_inline_or_staged() {
         let limit = 64 << 10;
         assert_eq!(PutPlan::new(Some(0), limit), Ok(PutPlan::Inline { len: 0 }));
         assert_eq!(

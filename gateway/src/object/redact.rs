@@ -1,24 +1,24 @@
-//! Takes the secrets out of URLs that are written to a log: signatures, session tokens, keys of customers.
+//! Redacts secrets from URLs before they are logged: signatures, session tokens and customer keys.
 //!
 //! Always true:
-//! * a value goes if its name sounds like a secret, however name and separators are encoded;
-//! * the path of a URL stays as it is, unless a query hides in it: clients that encode the `?` of a presigned URL send its
-//!   signature as a part of the key.
+//! * a value is hidden if its name suggests a secret, however the name and separators are encoded;
+//! * a URL's path is unchanged unless it contains an encoded query: clients that encode the `?` of
+//!   a presigned URL send its signature as part of the key.
 
 use std::borrow::Cow;
 
-/// Parts of names, in small letters.
+/// Lowercase substrings of secret parameter names.
 const SECRETS: [&str; 5] = ["signature", "token", "customer-key", "secret", "password"];
-/// Has such a part, and no secret.
+/// Matches `SECRETS`, but is not a secret.
 const HARMLESS: &str = "continuation-token";
-/// In place of a value, as AWS shows it.
+/// The replacement value, as AWS shows it.
 const HIDDEN: &str = "XXXXXXXX";
-/// A URL within a URL within a URL is encoded this often.
+/// Maximum encoding depth: a URL within a URL within a URL.
 const DEPTH: usize = 3;
 
 /// `text`: a URL, or its path and query, or a key; encoded or not.
 pub fn redact(text: &str) -> Cow<'_, str> {
-    // Most have no query.
+    // Most inputs have no query.
     if !text.bytes().any(|byte| matches!(byte, b'?' | b'%')) {
         return Cow::Borrowed(text);
     }
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_that_give_access_are_hidden_and_the_rest_is_as_it_was() {
+    fn secret_values_are_hidden_and_the_rest_is_unchanged() {
         for (url, shown) in [
             ("/b/k", "/b/k"),
             (
@@ -146,7 +146,7 @@ mod tests {
                 "/k?X%2DAmz%2DSign%61ture=abc",
                 "/k?X-Amz-Signature=XXXXXXXX",
             ),
-            // Somebody encoded a presigned URL once more, or passed it on within another one.
+            // A presigned URL that was encoded again, or embedded in another URL.
             (
                 "/b/k%3FX-Amz-Signature%3Dabc%26b%3Dc",
                 "/b/k%3FX-Amz-Signature=XXXXXXXX%26b%3Dc",
@@ -156,7 +156,7 @@ mod tests {
                 "https://a/?next=https%253A%252F%252Fs3%252Fk%253FSignature%253Dabc",
                 "https://a/?next=https%253A%252F%252Fs3%252Fk%253FSignature=XXXXXXXX",
             ),
-            // A key may be called so.
+            // This is a legitimate object key.
             (
                 "/b/R%26D/token=1/a.pdf?versionId=2",
                 "/b/R%26D/token=1/a.pdf?versionId=2",

@@ -1,13 +1,15 @@
-//! The mark of an object that came by replication: where it came from, in its metadata.
+//! The replica mark: metadata that records the source of a replicated object.
 //!
 //! ```text
 //!   x-amz-meta-minikv-replica: 0f3a…(store)-7(bucket)-00000000002a1000(revision)-9c41…(for this key)
 //! ```
-//! Every S3 store keeps metadata, so it can be asked what it has already. If the mark does not fit in the metadata, it is a tag instead.
+//! Every S3 store keeps metadata, so the destination can be queried for what it already has. If the
+//! mark does not fit in the metadata, it is stored as a tag.
 //!
 //! Always true:
 //! * of two marks with the same source on one key, the one with the higher revision is newer;
-//! * a mark counts only for the bucket and key that it was made for: a copy to elsewhere is an object of its own, and is carried on.
+//! * a mark is valid only for the bucket and key that it was created for. A copy elsewhere is an
+//!   independent object, and is replicated further.
 
 use minikv_core::ids::BucketId;
 use minikv_core::kv::Revision;
@@ -21,10 +23,10 @@ use super::tags::Tags;
 pub const NAME: &str = "minikv-replica";
 /// The header that carries it.
 pub const HEADER: &str = "x-amz-meta-minikv-replica";
-/// Of the store's id.
+/// The number of digits of the store ID in a mark.
 const STORE_DIGITS: usize = 16;
 
-/// A bucket, told apart from all others everywhere.
+/// A globally unique bucket identifier.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Origin(String);
 
@@ -34,14 +36,14 @@ impl Origin {
         Origin(format!("{store}-{:x}", bucket.0))
     }
 
-    /// For the copy of a version in another bucket.
+    /// The mark for a version's copy in another bucket.
     pub fn mark(&self, revision: Revision, bucket: &str, key: &str) -> String {
         let made = format!("{}-{revision}", self.0);
         let check = check(&made, bucket, key);
         format!("{made}-{check}")
     }
 
-    /// Which version a mark is of, if it came from here.
+    /// The revision in a mark, if the mark came from this source.
     pub fn revision(&self, mark: &str, bucket: &str, key: &str) -> Option<Revision> {
         let made = whole(mark, bucket, key)?;
         Revision::parse(made.strip_prefix(self.0.as_str())?.strip_prefix('-')?)
@@ -53,25 +55,25 @@ fn check(made: &str, bucket: &str, key: &str) -> String {
     hex(&digest[..8])
 }
 
-/// A mark that was made for this key, without its check.
+/// The mark without its check digits, if it was created for this key.
 fn whole<'a>(mark: &'a str, bucket: &str, key: &str) -> Option<&'a str> {
     let (made, found) = mark.rsplit_once('-')?;
     (check(made, bucket, key) == found).then_some(made)
 }
 
-/// Whether an object came here by replication, from wherever.
+/// Whether an object is a replica, from any source.
 pub fn is_replica(metadata: &UserMetadata, bucket: &str, key: &str) -> bool {
     let mut marks = metadata.iter().filter(|(name, _)| *name == NAME);
     marks.any(|(_, mark)| whole(mark, bucket, key).is_some())
 }
 
-/// Whether an object came here by replication, with its mark as a tag.
+/// Whether an object is a replica whose mark is a tag.
 pub fn is_tagged_replica(tags: &Tags, bucket: &str, key: &str) -> bool {
     let mut marks = tags.iter().filter(|(name, _)| *name == NAME);
     marks.any(|(_, mark)| whole(mark, bucket, key).is_some())
 }
 
-/// For what somebody makes of a replica: that is an object of its own.
+/// Removes the mark, because an object derived from a replica is independent.
 pub fn without_mark(metadata: UserMetadata) -> UserMetadata {
     if metadata.iter().all(|(name, _)| name != NAME) {
         return metadata;
@@ -97,7 +99,7 @@ mod tests {
 
     /// Stores keep marks for years.
     #[test]
-    fn a_mark_keeps_its_form() {
+    fn mark_format_is_stable() {
         let mark = Origin::new(STORE, BucketId(26)).mark(Revision(0x2a_1000), "photos", "a/ä");
         assert!(
             mark.starts_with("0123456789abcdef-1a-00000000002a1000-"),
@@ -106,9 +108,9 @@ mod tests {
         assert_eq!(mark.len(), 16 + 1 + 2 + 1 + 16 + 1 + 16);
     }
 
-    /// Who copies a replica, with its metadata, makes a new object.
+    /// Copying a replica with its metadata creates a new object.
     #[test]
-    fn a_mark_counts_for_its_own_key_and_source_only() {
+    fn mark_is_valid_only_for_its_key_and_source() {
         let (here, other) = (
             Origin::new(STORE, BucketId(1)),
             Origin::new(STORE, BucketId(11)),

@@ -1,14 +1,17 @@
-//! Rules of a bucket that say which of its versions another store gets.
+//! A bucket's replication rules: which versions are copied to which other store.
 //!
 //! ```text
 //!   rule   priority 2    prefix in/, tag class=a    delete markers too    ──> arn:minikv:replication::SITE:BUCKET
 //! ```
 //! Always true:
-//! * for each destination, one rule decides about a version: of those that match, the one with the highest priority;
-//! * a rule is about what came after it was put (`since`). What was there before is left to `resync`;
-//! * no rule asks for something that is not done.
+//! * for each destination, one rule applies to a version: the matching rule with the highest
+//!   priority;
+//! * a rule covers only changes made after it was put (`since`). Earlier objects are left to
+//!   `resync`;
+//! * no rule uses an unsupported feature.
 //!
-//! Elsewhere: the XML of rules (`s3::replication`), who may put them and what is carried over (`ops::replication`).
+//! Elsewhere: the rules' XML (`s3::replication`), authorization and the replication itself
+//! (`ops::replication`).
 
 use std::collections::BTreeSet;
 
@@ -24,10 +27,10 @@ const MAX_RULES: usize = 1000;
 const MAX_ID: usize = 255;
 const MAX_PREFIX: usize = 1024;
 
-/// What PutBucketReplication has put.
+/// The configuration set by PutBucketReplication.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Replication {
-    /// As it was put. Nothing here needs a role.
+    /// Stored as submitted. minikv does not use the role.
     pub role: String,
     pub rules: Vec<Rule>,
 }
@@ -40,21 +43,21 @@ pub struct Rule {
     pub prefix: Option<String>,
     /// All of them must be on the object.
     pub tags: Vec<(String, String)>,
-    /// Whether delete markers are carried over.
+    /// Whether delete markers are replicated.
     pub has_markers: bool,
-    /// Whether objects that were there before the rule are. `None`: it does not say.
+    /// Whether objects that predate the rule are replicated. `None` if unspecified.
     pub has_existing: Option<bool>,
-    /// The other bucket, as it was put.
+    /// The destination's ARN, as submitted.
     pub arn: String,
-    /// For the objects over there. `None`: that which they have here.
+    /// The storage class at the destination. `None` keeps the source's class.
     pub storage_class: Option<String>,
-    /// It is about changes that come after this.
+    /// Only changes after this feed position are replicated.
     pub since: FeedToken,
-    /// The id of the other store, if it is a minikv.
+    /// The ID of the destination store, if it is minikv.
     pub store: Option<String>,
 }
 
-/// A bucket of another store.
+/// A bucket in another store.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Destination {
     /// A store that root has defined.
@@ -65,13 +68,12 @@ pub struct Destination {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RuleError {
     #[error(
-        "The ARN {0} names no bucket of another site: write arn:minikv:replication::SITE:BUCKET, where SITE is one that `minikv site ls` shows (or \
-         arn:aws:s3:::SITE/BUCKET, for tools that take ARNs of AWS only)"
+        "The ARN {0} does not identify a bucket at another site: use arn:minikv:replication::SITE:BUCKET, where SITE is listed by `minikv site ls` (or arn:aws:s3:::SITE/BUCKET, for tools that accept only AWS ARNs)"
     )]
     Arn(String),
-    #[error("A replication configuration has 1 to {MAX_RULES} rules")]
+    #[error("A replication configuration must have 1 to {MAX_RULES} rules")]
     Count,
-    #[error("The ID of a rule has at most {MAX_ID} bytes, and its prefix at most {MAX_PREFIX}")]
+    #[error("A rule's ID can have at most {MAX_ID} bytes, and its prefix at most {MAX_PREFIX}")]
     TooLong,
     #[error("Found duplicate priority {0}. Priority must be unique")]
     SamePriority(i32),
@@ -101,7 +103,7 @@ impl Rule {
         Destination::parse(&self.arn).ok_or_else(|| RuleError::Arn(self.arn.clone()))
     }
 
-    /// Whether it is about a key at all. Tags may still say no.
+    /// Whether the rule can apply to this key. Its tag filter may still exclude the object.
     pub fn has_key(&self, key: &[u8]) -> bool {
         let prefix = self.prefix.as_deref().unwrap_or_default();
         self.is_enabled && key.starts_with(prefix.as_bytes())
@@ -119,7 +121,7 @@ impl Rule {
         self.tags.iter().all(is_there)
     }
 
-    /// Whether both say the same. When they began does not count.
+    /// Whether two rules are equivalent, ignoring their start positions.
     pub fn is_same(&self, other: &Rule) -> bool {
         let own = Rule {
             since: other.since.clone(),
@@ -131,8 +133,9 @@ impl Rule {
 }
 
 impl Rule {
-    /// Whether this is `before` with other settings: what waits under that one is still to be carried over. A rule that wants existing
-    /// objects and has another filter than before begins anew, with a look at all of them.
+    /// Whether this is `before` with changed settings, so that its backlog must still be
+    /// replicated. A rule that includes existing objects and has a different filter starts over
+    /// with a full scan instead.
     pub fn goes_on_from(&self, before: &Rule) -> bool {
         let has_same_filter = self.prefix.as_deref().unwrap_or_default()
             == before.prefix.as_deref().unwrap_or_default()
@@ -144,7 +147,8 @@ impl Rule {
     }
 }
 
-/// The rule that decides about a version with this key and these tags. `rules`: those of one destination.
+/// The rule that applies to a version with this key and these tags. `rules` are the rules of one
+/// destination.
 pub fn rule_for<'a>(
     rules: impl Iterator<Item = &'a Rule>,
     key: &[u8],
@@ -154,7 +158,7 @@ pub fn rule_for<'a>(
     matching.max_by_key(|rule| rule.priority)
 }
 
-/// Refuses what AWS refuses.
+/// Rejects the rules that AWS rejects.
 pub fn check(rules: &[Rule]) -> Result<(), RuleError> {
     if rules.is_empty() || rules.len() > MAX_RULES {
         return Err(RuleError::Count);
@@ -179,7 +183,7 @@ pub fn check(rules: &[Rule]) -> Result<(), RuleError> {
 }
 
 pub mod wire {
-    //! Rules as bytes, within the settings of a bucket. Numbers are final.
+    //! The stored format of rules in a bucket's settings. Field numbers must never change.
 
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Replication {
@@ -209,14 +213,14 @@ pub mod wire {
         pub arn: String,
         #[prost(string, optional, tag = "9")]
         pub storage_class: Option<String>,
-        /// A token of the feed.
+        /// A change feed token.
         #[prost(bytes = "bytes", tag = "10")]
         pub since: bytes::Bytes,
         #[prost(string, optional, tag = "11")]
         pub store: Option<String>,
     }
 
-    /// Of the settings of a bucket, these alone.
+    /// Only the replication field of a bucket's settings.
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Settings {
         #[prost(message, optional, tag = "28")]
@@ -270,7 +274,7 @@ impl Replication {
         })
     }
 
-    /// The rules in the settings of a bucket. The other settings are passed over.
+    /// Decodes the rules from a bucket's settings, skipping the other fields.
     pub fn of_settings(settings: &Bytes) -> Result<Option<Replication>, RecordError> {
         let stored = wire::Settings::decode(settings.clone()).map_err(RecordError::new)?;
         stored.replication.map(Replication::of_wire).transpose()
@@ -297,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arn_names_site_and_bucket() {
+    fn arn_identifies_site_and_bucket() {
         let away = Some(Destination {
             site: "away".to_owned(),
             bucket: "photos".to_owned(),
@@ -323,9 +327,9 @@ mod tests {
         }
     }
 
-    /// What waits under a rule is not dropped because its priority changes.
+    /// A rule's backlog is not dropped when its priority changes.
     #[test]
-    fn a_changed_rule_goes_on_from_where_it_was() {
+    fn changed_rule_keeps_its_position() {
         let before = rule("all", 1, "in/", &[]);
         let with = |change: fn(&mut Rule)| {
             let mut new = before.clone();
@@ -347,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn of_the_rules_that_match_the_one_with_the_highest_priority_decides() {
+    fn matching_rule_with_the_highest_priority_wins() {
         let mut rules = [
             rule("all", 1, "", &[]),
             rule("in", 3, "in/", &[("class", "a")]),
@@ -370,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn what_aws_refuses_is_refused() {
+    fn rules_that_aws_rejects_are_rejected() {
         let fine = || vec![rule("a", 1, "", &[]), rule("b", 2, "", &[])];
         assert_eq!(check(&fine()), Ok(()));
         let refused = |change: fn(&mut Vec<Rule>)| {

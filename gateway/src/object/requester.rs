@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use prost::Message;
 
-/// The kind of request that created an object in one piece.
+/// The kind of request that created a single-part object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum WriteMethod {
     #[default]
@@ -17,13 +17,14 @@ pub enum WriteMethod {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Requester {
-    /// A user name, the access key of a caller that is no user, or `Anonymous`. Empty: unknown.
+    /// A user name, the access key of a caller that is not a user, or `Anonymous`. Empty if
+    /// unknown.
     pub principal: String,
     pub address: Option<IpAddr>,
     pub method: WriteMethod,
 }
 
-/// Numbers are final.
+/// The stored format. Field numbers must never change.
 #[derive(Clone, PartialEq, Message)]
 struct Wire {
     #[prost(string, tag = "1")]
@@ -49,7 +50,7 @@ impl Requester {
         wire.encode_to_vec().into()
     }
 
-    /// What is missing or unreadable is unknown: that must not hold up the events behind it.
+    /// Missing or unreadable fields are treated as unknown, so that they do not block later events.
     pub fn decode(origin: &[u8]) -> Requester {
         let wire = Wire::decode(origin).unwrap_or_default();
         let v4 = <[u8; 4]>::try_from(&*wire.address).map(IpAddr::from);
@@ -72,7 +73,7 @@ mod tests {
     use crate::object::etag::hex;
 
     #[test]
-    fn bytes_of_a_requester_never_change() {
+    fn requester_encoding_is_stable() {
         let v4 = Requester::encode("al", Some([192, 0, 2, 1].into()), WriteMethod::Copy);
         assert_eq!(hex(&v4), "0a02616c1204c00002011801");
         let requester = Requester {

@@ -1,9 +1,10 @@
-//! Events in S3's words: what listeners and webhooks are told of a change of an object.
+//! The S3 event format that listeners and webhooks receive when an object changes.
 //!
 //! ```text
 //!   {"Records":[{"eventName":"s3:ObjectCreated:Put","s3":{"bucket":{"name":"photos",…},"object":{"key":"a.jpg","size":5,…}},…}]}
 //! ```
-//! Names begin with `s3:`, as MinIO sends them and rules have them; AWS leaves that out in its events.
+//! Event names start with `s3:`, as in MinIO's events and in rules. AWS omits that prefix in its
+//! events.
 //!
 //! Always true: of two events of one object, the later one has the higher `sequencer`, or the same one if only tags changed.
 
@@ -32,7 +33,7 @@ pub enum EventName {
     Tagging,
 }
 
-/// What events of S3 and MinIO begin with. Some of them never happen here.
+/// The prefixes of S3's and MinIO's event names. minikv never emits some of them.
 const FAMILIES: [&str; 16] = [
     "s3:BucketCreated:",
     "s3:BucketRemoved:",
@@ -95,7 +96,8 @@ impl EventName {
         }
     }
 
-    /// Whether somebody who asks for `pattern` wants it. `s3:ObjectCreated:*` stands for all that begin so.
+    /// Whether this event matches `pattern`. A trailing `*`, as in `s3:ObjectCreated:*`, matches by
+    /// prefix.
     pub fn is(self, pattern: &str) -> bool {
         match pattern.strip_suffix('*') {
             Some(start) => self.as_str().starts_with(start),
@@ -104,7 +106,7 @@ impl EventName {
     }
 }
 
-/// How a key is written.
+/// How the object key is encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyForm {
     /// For listeners of MinIO's protocol.
@@ -113,19 +115,19 @@ pub enum KeyForm {
     Escaped,
 }
 
-/// A change, with what it does not know of itself.
+/// A change, plus the context that the change itself does not record.
 #[derive(Clone, Copy, Debug)]
 pub struct S3Event<'a> {
     pub name: EventName,
     pub change: &'a KeyChange,
-    /// As its users call it.
+    /// The bucket's name as its users see it.
     pub bucket: &'a str,
     /// Canonical id of the bucket's owner.
     pub owner: &'a str,
     pub region: &'a str,
-    /// As clients name it. `None`: the bucket never had versioning.
+    /// The version ID that clients see. `None` if the bucket never had versioning.
     pub version: Option<&'a str>,
-    /// Id of the rule that asked for the event; empty for listeners.
+    /// The ID of the rule that matched the event; empty for listeners.
     pub rule: &'a str,
 }
 
@@ -184,7 +186,8 @@ impl S3Event<'_> {
         })
     }
 
-    /// `None` if the change has none. One that cannot be read is reported when the object is read, and must not hold up events.
+    /// `None` if the change has no record. An unreadable record is reported when the object is
+    /// read, and must not block events.
     fn object_record(&self) -> Option<ObjectRecord> {
         let meta = &self.change.meta;
         (!meta.is_empty()).then(|| ObjectRecord::decode(meta).ok())?
@@ -201,7 +204,7 @@ impl S3Event<'_> {
     }
 }
 
-/// As in an HTML form: a space becomes `+`, and `/` becomes `%2F`, as MinIO has it.
+/// Form encoding, as in MinIO: a space becomes `+`, and `/` becomes `%2F`.
 fn escaped(key: &str) -> String {
     let mut out = String::with_capacity(key.len() + 8);
     for byte in key.bytes() {
@@ -259,7 +262,7 @@ mod tests {
 
     /// Receivers are programs that were written for AWS or MinIO.
     #[test]
-    fn an_event_reads_as_that_of_s3() {
+    fn event_matches_the_s3_format() {
         let put = change(ChangeKind::Put, ChangeCause::Request);
         let record = event(&put, EventName::Put).record(KeyForm::Escaped);
         let expected = json!({
@@ -301,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_asked_for_by_name_or_by_family() {
+    fn events_match_by_name_or_by_family() {
         use ChangeCause::{Expiry, Request, Upload};
         use ChangeKind::{Delete, DeleteMarker, Lock, Put, RemoveVersion, Tags};
         for (kind, cause, name) in [

@@ -149,7 +149,7 @@ pub(in crate::object) mod wire {
         /// 1 AllUsers, 2 AuthenticatedUsers, 3 LogDelivery; 0: a canonical id.
         #[prost(uint32, tag = "2")]
         pub group: u32,
-        /// A canonical id of 64 hex digits takes half as much room so.
+        /// A canonical ID of 64 hex digits, packed to half the size.
         #[prost(bytes = "vec", tag = "3")]
         pub hex: Vec<u8>,
         /// Any other canonical id.

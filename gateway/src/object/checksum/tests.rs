@@ -32,9 +32,9 @@ fn hash(claims: Claims, body: &[u8], trailer: &[(&str, &str)]) -> Result<Digests
     streamed
 }
 
-/// The catalogue's check values ("123456789") and the published ones of the hashes.
+/// The CRC catalog's check values ("123456789") and the published test vectors of the hashes.
 #[test]
-fn the_algorithms_are_the_ones_everybody_means() {
+fn algorithms_match_their_published_test_vectors() {
     let check = b"123456789";
     for (algorithm, text) in [
         (
@@ -66,7 +66,7 @@ fn the_algorithms_are_the_ones_everybody_means() {
 }
 
 #[test]
-fn a_true_claim_in_the_header_is_kept_with_the_object() {
+fn correct_header_checksum_is_kept_with_the_object() {
     for algorithm in Algorithm::ALL {
         let text = Checksum::full(algorithm, algorithm.of(b"hello world")).text();
         let digests = hash(
@@ -84,7 +84,7 @@ fn a_true_claim_in_the_header_is_kept_with_the_object() {
 }
 
 #[test]
-fn a_false_claim_is_refused() {
+fn incorrect_checksum_is_rejected() {
     for algorithm in Algorithm::ALL {
         let text = Checksum::full(algorithm, algorithm.of(b"hello")).text();
         let in_header = hash(
@@ -114,7 +114,7 @@ fn a_false_claim_is_refused() {
 }
 
 #[test]
-fn a_declared_trailer_must_come_and_an_undeclared_one_must_not() {
+fn trailer_must_be_sent_exactly_when_declared() {
     let declared = claims(&[], None, Some("x-amz-checksum-crc32")).unwrap();
     assert_eq!(
         hash(declared.clone(), b"x", &[]),
@@ -143,7 +143,7 @@ fn a_declared_trailer_must_come_and_an_undeclared_one_must_not() {
 }
 
 #[test]
-fn claims_are_well_formed_or_refused() {
+fn malformed_checksums_are_rejected() {
     for bad in [
         "",
         "AAAA",
@@ -176,7 +176,7 @@ fn claims_are_well_formed_or_refused() {
 }
 
 #[test]
-fn without_a_claim_crc64nvme_is_computed() {
+fn crc64nvme_is_computed_by_default() {
     let digests = hash(Claims::default(), b"hello", &[]).unwrap();
     assert_eq!(
         digests.checksum,
@@ -186,7 +186,7 @@ fn without_a_claim_crc64nvme_is_computed() {
 }
 
 #[test]
-fn pairs_that_s3_does_not_have_are_not_made() {
+fn algorithm_and_type_pairs_that_s3_lacks_are_rejected() {
     for algorithm in Algorithm::ALL {
         let is_crc = algorithm.name().starts_with("CRC");
         assert_eq!(algorithm.allows(Kind::FullObject), is_crc, "{algorithm:?}");
@@ -209,9 +209,9 @@ fn pairs_that_s3_does_not_have_are_not_made() {
 }
 
 proptest! {
-    /// The CRC of a multipart object is the CRC of its bytes, however they were cut.
+    /// The CRC of a multipart object is the CRC of its bytes, regardless of how they were split.
     #[test]
-    fn a_full_object_checksum_does_not_depend_on_the_parts(
+    fn full_object_checksum_does_not_depend_on_the_parts(
         parts in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 1..6)
     ) {
         for algorithm in [Algorithm::Crc32, Algorithm::Crc32c, Algorithm::Crc64Nvme] {
@@ -224,7 +224,7 @@ proptest! {
 
     /// A composite checksum is the checksum of the checksums.
     #[test]
-    fn a_composite_checksum_is_that_of_the_checksums(
+    fn composite_checksum_is_the_checksum_of_the_checksums(
         parts in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..50), 1..6)
     ) {
         for algorithm in Algorithm::ALL.into_iter().filter(|a| a.allows(Kind::Composite)) {

@@ -3,14 +3,15 @@
 //! ```text
 //!   plain    | 128 KiB       | 128 KiB       | rest |
 //!   packed   | head | block  | head | block  | head | block | table |
-//!              8 bytes: length of the block and whether it is stored as it was (u32), CRC-32C of its plain bytes (u32)
-//!              table: 4 bytes for each block, its length with the head (u32); all little-endian
+//!              8 bytes: length of the block and whether it is uncompressed (u32), CRC-32C of its plain bytes (u32)
+//!              table: 4 bytes for each block, its length including the head (u32); all little-endian
 //! ```
 //! Always true:
 //! * only blocks with a valid checksum are used; a block is never longer than its plain bytes;
-//! * a block that does not shrink by a sixteenth is stored as it is, and a content whose first blocks do not shrink is not
-//!   compressed at all: incompressible data costs no space and little time;
-//! * memory holds one block, and the input.
+//! * a block that does not shrink by a sixteenth is stored uncompressed, and content whose first
+//!   blocks do not shrink is not compressed at all, so incompressible data costs no space and
+//!   little time;
+//! * only one block and the input are held in memory.
 //!
 //! Elsewhere: the bucket's setting (`bucket_settings`), records (`record`), reading and writing (`store/unpack`,
 //! `store/encoder`).
@@ -26,16 +27,16 @@ pub use unpacking::{BadBlock, Stretch, Tables, Unpacker};
 
 use super::record::RecordError;
 
-/// Plain bytes of a block. Smaller blocks make small ranges cheaper, and compress worse.
+/// Uncompressed size of a block. Smaller blocks make small ranges cheaper, but compress worse.
 pub const BLOCK: usize = 128 << 10;
-/// Bytes before each block.
+/// Size of the header before each block.
 const HEAD: usize = 8;
 /// Flag in the length of a block that is not compressed.
 const RAW: u32 = 1 << 31;
-/// Bytes of a table entry.
+/// Size of a table entry.
 const ENTRY: u64 = 4;
 
-/// Number of blocks of a content of `plain` bytes.
+/// Number of blocks for `plain` bytes of content.
 fn blocks(plain: u64) -> u64 {
     plain.div_ceil(BLOCK as u64)
 }
@@ -76,7 +77,7 @@ impl fmt::Display for Codec {
 }
 
 impl Codec {
-    /// The number in records. Final.
+    /// The number stored in records. It must never change.
     pub(super) fn number(self) -> u32 {
         match self {
             Codec::Lz4 => 1,
@@ -89,27 +90,27 @@ impl Codec {
             1 => Ok(Codec::Lz4),
             2 => Ok(Codec::Zstd),
             other => Err(RecordError::new(format!(
-                "its compression is of the unknown kind {other}"
+                "unknown compression type {other}"
             ))),
         }
     }
 }
 
-/// What the record of a compressed version or part says.
+/// The compression metadata in the record of a version or part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Compression {
-    /// None: it was uploaded in parts, and each part's record says.
+    /// `None` for a multipart object, where each part's record has the codec.
     pub codec: Option<Codec>,
-    /// Bytes as clients see them.
+    /// The size that clients see.
     pub plain: u64,
 }
 
 pub(super) mod wire {
-    //! The bytes. Numbers are final.
+    //! The stored format. Field numbers must never change.
 
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Compression {
-        /// 1 LZ4, 2 zstd; 0: the parts say.
+        /// 1 LZ4, 2 zstd, 0 recorded per part.
         #[prost(uint32, tag = "1")]
         pub codec: u32,
         #[prost(uint64, tag = "2")]

@@ -7,7 +7,7 @@ use super::{BLOCK, Codec, HEAD, RAW};
 
 /// zstd's default.
 const LEVEL: i32 = 3;
-/// After this many blocks in a row that did not shrink, only every `TRY_EVERY`th is tried.
+/// After this many consecutive blocks that did not shrink, only every `TRY_EVERY`th is tried.
 const TRY_ALL: u32 = 4;
 const TRY_EVERY: u32 = 8;
 
@@ -22,7 +22,7 @@ enum Compressor {
 }
 
 impl Compressor {
-    /// `None`: zstd got no memory. Blocks are stored uncompressed then.
+    /// `None` if zstd cannot allocate memory. Blocks are then stored uncompressed.
     fn new(codec: Codec) -> Option<Compressor> {
         match codec {
             Codec::Lz4 => Some(Compressor::Lz4),
@@ -64,19 +64,19 @@ pub fn is_worth_it(codec: Codec, sample: &[u8]) -> bool {
     shrinks(0) || (sample.len() > 2 * BLOCK && shrinks(middle))
 }
 
-/// Compresses a content.
+/// Compresses one object or part.
 pub struct Packer {
     codec: Codec,
     compressor: Option<Compressor>,
     /// Plain bytes of the next block.
     open: BytesMut,
-    /// Compressed blocks that were not taken yet.
+    /// Compressed blocks that have not been taken yet.
     packed: BytesMut,
     room: Vec<u8>,
-    /// Length of each block with its head.
+    /// Length of each block, including its header.
     table: Vec<u32>,
     plain: u64,
-    /// Blocks in a row that did not shrink.
+    /// Consecutive blocks that did not shrink.
     kept: u32,
 }
 
@@ -152,7 +152,7 @@ impl Packer {
         self.packed.split().freeze()
     }
 
-    /// The last bytes.
+    /// Returns the remaining bytes.
     pub fn finish(mut self) -> Bytes {
         if !self.open.is_empty() {
             let block = std::mem::take(&mut self.open);

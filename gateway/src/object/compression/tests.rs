@@ -2,7 +2,7 @@
 use super::*;
 use proptest::prelude::*;
 
-/// Text in long stretches, noise in others.
+/// Alternating long runs of text and noise.
 fn mixed(len: usize, seed: u64) -> Vec<u8> {
     let mut state = seed | 1;
     let mut bytes = Vec::with_capacity(len);
@@ -76,9 +76,9 @@ fn whole(codec: Codec, plain: &[u8], packed: &[u8]) -> Vec<Stretch> {
     }]
 }
 
-/// Old objects stay readable: the format is final.
+/// The format must never change, so that old objects stay readable.
 #[test]
-fn the_bytes_of_a_block_never_change() {
+fn block_encoding_is_stable() {
     let packed = pack(Codec::Lz4, &[b'a'; 100], 1000);
     let golden = "0c00000099ada35e1f6101004a6061616161616114000000";
     assert_eq!(crate::object::etag::hex(&packed), golden);
@@ -87,9 +87,9 @@ fn the_bytes_of_a_block_never_change() {
     assert_eq!(crate::object::etag::hex(&raw), golden);
 }
 
-/// 12 bytes for each 128 KiB, and no more than a few tries.
+/// The overhead is 12 bytes per 128 KiB and a few compression attempts.
 #[test]
-fn what_cannot_be_compressed_grows_by_twelve_bytes_a_block() {
+fn incompressible_data_grows_by_12_bytes_per_block() {
     for codec in [Codec::Lz4, Codec::Zstd] {
         for len in [1, 100, BLOCK, BLOCK + 1, 10 * BLOCK] {
             let plain = noise(len);
@@ -119,9 +119,10 @@ fn text_shrinks() {
     }
 }
 
-/// Every byte counts: a changed one is an error, or lies where it does not matter; the plain bytes are never others.
+/// A changed byte either causes an error or does not affect the range. Wrong bytes are never
+/// returned.
 #[test]
-fn what_was_changed_is_refused() {
+fn corruption_never_yields_wrong_bytes() {
     let plain = mixed(3 * BLOCK + 500, 7);
     for codec in [Codec::Lz4, Codec::Zstd] {
         let packed = pack(codec, &plain, 1 << 20);
@@ -138,7 +139,7 @@ fn what_was_changed_is_refused() {
                     Err(_) => {}
                     Ok(found) => assert!(
                         expected.starts_with(&found),
-                        "{codec}: byte {at} gave other bytes"
+                        "{codec}: changing byte {at} produced wrong data"
                     ),
                 }
             }
@@ -146,9 +147,9 @@ fn what_was_changed_is_refused() {
     }
 }
 
-/// A block that says it is small and is not, and one of another stretch.
+/// A block that is larger than it claims, and one from another object or part.
 #[test]
-fn a_block_never_becomes_longer_than_its_plain_length() {
+fn block_never_expands_beyond_its_declared_length() {
     let bomb = pack(Codec::Zstd, &vec![0; BLOCK], 1 << 20);
     let short = [Stretch {
         codec: Some(Codec::Zstd),
@@ -161,9 +162,9 @@ fn a_block_never_becomes_longer_than_its_plain_length() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Whatever the sizes of the content, of its parts and of what arrives at a time, packed or not.
+    /// Holds for any content, part and input sizes, compressed or not.
     #[test]
-    fn every_range_is_the_plain_bytes(
+    fn every_range_decompresses_to_the_original_bytes(
         parts in proptest::collection::vec((0_usize..600_000, 0_u32..3, any::<u64>()), 1..4),
         (a, b) in (any::<prop::sample::Index>(), any::<prop::sample::Index>()),
         feed in 1_usize..300_000,
@@ -188,9 +189,10 @@ proptest! {
         prop_assert_eq!(&found, &plain[range]);
     }
 
-    /// Lengths and tables that are not true: an error or a beginning of something, no panic and no endless room.
+    /// Invalid lengths and tables produce an error or partial output, but never a panic or
+    /// unbounded allocation.
     #[test]
-    fn nonsense_is_an_error(
+    fn garbage_input_never_panics_or_overallocates(
         bytes in proptest::collection::vec(any::<u8>(), 0..2000),
         codec in 0_u32..3,
         plain in 0_u64..1_000_000,

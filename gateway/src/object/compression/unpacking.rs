@@ -1,8 +1,8 @@
-//! Decompresses a range of an object that lies in one stretch or in several.
+//! Decompresses a range of an object that consists of one or more stretches.
 //!
 //! ```text
 //!   Tables    which table entries must be read first, to find the range's first and last block
-//!   Unpacker  takes the packed bytes of these blocks and gives the plain ones
+//!   Unpacker  takes the packed bytes of these blocks and returns the plain bytes
 //! ```
 
 use std::collections::VecDeque;
@@ -13,10 +13,10 @@ use crc_fast::{CrcAlgorithm, checksum};
 
 use super::{BLOCK, Codec, ENTRY, HEAD, RAW, block_len, blocks};
 
-/// A stretch of content: an object, or a part of one.
+/// A separately compressed run of content: a whole object, or one part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Stretch {
-    /// None: it is not compressed.
+    /// `None` if it is not compressed.
     pub codec: Option<Codec>,
     /// Plain bytes.
     pub plain: u64,
@@ -39,7 +39,7 @@ impl Stretch {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("compressed block {number} cannot be unpacked: {what}")]
+#[error("cannot decompress block {number}: {what}")]
 pub struct BadBlock {
     /// Counted from 0 within the object or part.
     pub number: u64,
@@ -89,8 +89,8 @@ impl Tables {
         (plain_at >= range.end).then_some(Tables { touched })
     }
 
-    /// Packed bytes to read and give to [`Tables::learn`], each with the number of its stretch. Empty if the range starts and
-    /// ends at the borders of stretches.
+    /// The packed ranges to read and pass to [`Tables::learn`], each with the index of its stretch.
+    /// Empty if the range starts and ends at stretch boundaries.
     pub fn needed(&self) -> Vec<(usize, Range<u64>)> {
         let needs = |(number, touched): (usize, &Touched)| {
             let Touched { stretch, at, .. } = touched;
@@ -107,7 +107,7 @@ impl Tables {
         self.touched.iter().enumerate().filter_map(needs).collect()
     }
 
-    /// Takes table entries of the stretch with this number.
+    /// Processes the table entries of the stretch with this index.
     pub fn learn(&mut self, number: usize, entries: &[u8]) -> Result<(), BadBlock> {
         let Some(touched) = self.touched.get_mut(number) else {
             return Ok(());
@@ -122,7 +122,7 @@ impl Tables {
             let length = u32::from_le_bytes([entry[0], entry[1], entry[2], entry[3]]);
             at += u64::from(length);
             if length <= HEAD as u32 || length as usize > HEAD + BLOCK || at > data {
-                let what = "its length in the table is impossible";
+                let what = "its length in the table is invalid";
                 return Err(BadBlock { number, what });
             }
         }
@@ -168,16 +168,16 @@ impl Tables {
     }
 }
 
-/// What the next packed bytes are.
+/// How to interpret the next packed bytes.
 enum Step {
-    /// So many uncompressed bytes.
+    /// This many uncompressed bytes.
     Plain(u64),
-    /// So many bytes of a table.
+    /// This many table bytes to skip.
     Skip(u64),
     /// Blocks of a stretch.
     Blocks {
         codec: Codec,
-        /// Bytes of the stretch.
+        /// Plain size of the stretch.
         plain: u64,
         range: Range<u64>,
         /// Numbers of the next blocks.
@@ -196,7 +196,7 @@ impl Unpacker {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next plain bytes of the range; `None`: push more first, or these were all.
+    /// The next plain bytes of the range. `None` if more input is needed or the range is complete.
     pub fn unpack_next(&mut self) -> Result<Option<Bytes>, BadBlock> {
         loop {
             let here = self.buffer.len() as u64;
@@ -222,7 +222,7 @@ impl Unpacker {
         }
     }
 
-    /// Whether every byte of the range came out.
+    /// Whether the whole range has been returned.
     pub fn is_done(&self) -> bool {
         self.steps.iter().all(|step| match step {
             Step::Plain(left) => *left == 0,
@@ -255,7 +255,7 @@ impl Unpacker {
             false => length > 0 && length < whole,
         };
         if !possible {
-            return Err(bad("its length is impossible"));
+            return Err(bad("its length is invalid"));
         }
         if self.buffer.len() < HEAD + length {
             return Ok(None);
@@ -267,7 +267,7 @@ impl Unpacker {
             false => unpack(codec, &mut self.zstd, &packed, whole).ok_or(bad("it is malformed"))?,
         };
         if checksum(CrcAlgorithm::Crc32Iscsi, &block) as u32 != crc {
-            return Err(bad("its checksum is wrong"));
+            return Err(bad("checksum mismatch"));
         }
         let begin = number * BLOCK as u64;
         let from = range.start.saturating_sub(begin) as usize;

@@ -1,14 +1,15 @@
-//! Keys, and how one is wrapped by another.
+//! Encryption keys and key wrapping.
 //!
 //! ```text
 //!   wrapped = salt (32) | AES-256-GCM(data key) (32 + 16)
 //!             key: HKDF-SHA256(guard key, salt, "minikv wrap 1"), nonce 0, bound to the object
 //! ```
 //! Always true:
-//! * a master or client's key encrypts nothing itself: each data key is wrapped with a key derived from it and a random
-//!   salt, so that the number of objects under one key is not limited (random 96-bit nonces would limit it to 2^32);
-//! * keys are wiped from memory when they are dropped, and never printed. (`ring` does not wipe the round keys that it
-//!   derives.)
+//! * a master key or customer key never encrypts anything directly. Each data key is wrapped with a
+//!   key derived from it and a random salt, so the number of objects per key is unlimited (random
+//!   96-bit nonces would limit it to 2^32);
+//! * keys are wiped from memory on drop, and never printed. (`ring` does not wipe the round keys
+//!   that it derives.)
 
 use std::fmt;
 
@@ -24,14 +25,14 @@ use zeroize::{Zeroize, Zeroizing};
 
 use crate::object::etag::hex;
 
-/// Random bytes that a key is derived with.
+/// Random salt for key derivation.
 pub type KeySalt = [u8; 32];
 
 const WRAPPED: usize = 32 + 32 + 16;
 
-/// A key does not decrypt what it should.
+/// Decryption with this key failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the key does not open it")]
+#[error("the key cannot decrypt it")]
 pub struct KeyError;
 
 #[derive(Clone)]
@@ -65,7 +66,7 @@ impl Secret {
         let root = Salt::new(HKDF_SHA256, salt).extract(self.0.as_slice());
         let derived = root.expand(purpose, &AES_256_GCM);
         LessSafeKey::new(UnboundKey::from(
-            derived.expect("HKDF-SHA256 gives up to 8160 bytes, and 32 are asked for"),
+            derived.expect("32 bytes are within HKDF-SHA256's limit of 8160"),
         ))
     }
 }
@@ -79,10 +80,10 @@ impl DataKey {
         DataKey(Secret(bytes))
     }
 
-    /// The key of an object in one piece. A data key encrypts one content only.
+    /// The key for a single-part object. A data key encrypts only one object's content.
     pub fn of_object(&self) -> LessSafeKey {
         let key = UnboundKey::new(&AES_256_GCM, self.0.0.as_slice());
-        LessSafeKey::new(key.expect("a data key has the 32 bytes that AES-256 wants"))
+        LessSafeKey::new(key.expect("a data key has the 32 bytes that AES-256 requires"))
     }
 
     /// The key of one attempt to upload a part: each attempt has a new salt.
@@ -102,7 +103,7 @@ impl fmt::Display for MasterKeyId {
     }
 }
 
-/// A key of the ring.
+/// A key in the key ring.
 #[derive(Clone, PartialEq, Eq)]
 pub struct MasterKey {
     secret: Secret,
@@ -138,16 +139,17 @@ impl MasterKey {
         Zeroizing::new(BASE64.encode(self.secret.0.as_slice()))
     }
 
-    /// The id in records.
+    /// The ID stored in records.
     pub fn id(&self) -> MasterKeyId {
         self.id
     }
 
-    /// A key that signs and encrypts nothing. `purpose` begins with a text that no other use of the master key has.
+    /// Derives a key that is used only for signing. `purpose` must start with a label that no other
+    /// use of the master key has.
     pub fn signing_key(&self, purpose: &[&[u8]]) -> hmac::Key {
         let root = Salt::new(HKDF_SHA256, &[]).extract(self.secret.0.as_slice());
         let derived = root.expand(purpose, hmac::HMAC_SHA256);
-        hmac::Key::from(derived.expect("HKDF-SHA256 gives up to 8160 bytes, and 32 are asked for"))
+        hmac::Key::from(derived.expect("32 bytes are within HKDF-SHA256's limit of 8160"))
     }
 }
 
@@ -164,7 +166,7 @@ impl fmt::Debug for CustomerKey {
     }
 }
 
-/// Why the headers of a client's key are refused. Messages are S3's.
+/// Why the SSE-C headers are rejected. The messages are S3's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CustomerKeyError {
     #[error(
@@ -188,7 +190,7 @@ pub enum CustomerKeyError {
 }
 
 impl CustomerKey {
-    /// From the three headers; `None`: there is none of them.
+    /// Parses the three SSE-C headers. `None` if all are absent.
     pub fn parse(
         algorithm: Option<&str>,
         key: Option<&str>,
@@ -216,7 +218,7 @@ impl CustomerKey {
         }))
     }
 
-    /// For answers.
+    /// The key's MD5 in base64, for responses.
     pub fn md5_text(&self) -> String {
         BASE64.encode(self.md5)
     }
@@ -225,7 +227,7 @@ impl CustomerKey {
 /// A key that wraps data keys.
 #[derive(Clone, Copy)]
 pub enum GuardKey<'a> {
-    /// Of the ring.
+    /// A key from the key ring.
     Master(&'a MasterKey),
     Customer(&'a CustomerKey),
 }
@@ -312,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_data_key_opens_for_its_guard_and_its_object_only() {
+    fn data_key_unwraps_only_with_its_key_and_object() {
         let (key, other) = (master(1), master(2));
         let data = DataKey::of_random(Zeroizing::new([3; 32]));
         let wrapped = GuardKey::Master(&key).wrap(&data, &[4; 32], b"object");
@@ -339,13 +341,14 @@ mod tests {
         }
         assert!(
             !wrapped.0.windows(32).any(|window| window == [3; 32]),
-            "the data key itself is not in it"
+            "the wrapped key must not contain the data key"
         );
     }
 
-    /// The trap of multipart uploads: the same part uploaded again must not be sealed under the same key and nonces.
+    /// A multipart pitfall: a part that is uploaded again must not be encrypted with the same key
+    /// and nonces.
     #[test]
-    fn every_attempt_at_a_part_has_its_own_key() {
+    fn every_upload_attempt_of_a_part_has_its_own_key() {
         let data = DataKey::of_random(Zeroizing::new([3; 32]));
         let seal = |key: LessSafeKey| {
             let mut bytes = *b"the same bytes";
@@ -366,12 +369,12 @@ mod tests {
         assert_eq!(
             seal(data.of_part(1, &[0; 32])),
             all[1],
-            "and is derived again"
+            "the same number and salt derive the same key"
         );
     }
 
     #[test]
-    fn keys_do_not_print_themselves() {
+    fn debug_output_hides_keys() {
         let key = master(0x41);
         let customer = CustomerKey {
             secret: key.secret.clone(),
@@ -387,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_customers_key_comes_with_its_hash() {
+    fn customer_key_requires_a_matching_md5() {
         let key = BASE64.encode([5; 32]);
         let md5 = BASE64.encode(Md5::digest([5; 32]));
         let parse = |algorithm, key, md5| CustomerKey::parse(algorithm, key, md5);

@@ -1,19 +1,20 @@
-//! Server-side encryption: which key encrypts an object, and what its record says.
+//! Server-side encryption: which key encrypts an object, and what its record stores.
 //!
 //! ```text
 //!   guard key   a master key of the ring (SSE-S3, SSE-KMS), or the client's (SSE-C)
 //!      | wraps, bound to the bucket and the object's name              (keys)
 //!   data key    random, one per object or upload
-//!      | seals the bytes; a part has a key of its own, derived from it
+//!      | seals the bytes; each part has its own key, derived from it
 //!   pieces      64 KiB each, numbered, the last one marked              (pieces)
 //! ```
 //! Always true:
-//! * a data key is stored only wrapped, a client's key not at all;
-//! * no key encrypts two texts under one nonce: each attempt to write draws a new data key, and new salts for the keys
-//!   derived from it;
-//! * `plain` is the size that clients see; the core stores and charges more (`pieces::sealed_len`).
+//! * a data key is stored only in wrapped form, and a client's key is never stored;
+//! * no key and nonce pair is used twice: each write attempt generates a new data key, and new
+//!   salts for the keys derived from it;
+//! * `plain` is the size that clients see; the core stores and accounts for more
+//!   (`pieces::sealed_len`).
 //!
-//! Elsewhere: the file of the ring (`serve/keyring`), headers (`s3/encryption`).
+//! Elsewhere: the key ring file (`serve/keyring`), headers (`s3/encryption`).
 
 pub mod keys;
 pub mod pieces;
@@ -27,7 +28,7 @@ use keys::{CustomerKey, MasterKeyId, Wrapped};
 pub enum Guard {
     /// SSE-S3: the ring's current key at the time of the write.
     S3 { master: MasterKeyId },
-    /// SSE-KMS: a key of the ring, by name.
+    /// SSE-KMS: a named key in the ring.
     Kms(KmsGuard),
     /// SSE-C: the client has the key.
     Customer,
@@ -35,7 +36,7 @@ pub enum Guard {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KmsGuard {
-    /// The key's name, as answers show it.
+    /// The key's name, as shown in responses.
     pub name: String,
     /// Its version when the object was written.
     pub master: MasterKeyId,
@@ -60,8 +61,8 @@ impl Guard {
         matches!(self, Guard::S3 { .. })
     }
 
-    /// Whether a copy may share the encrypted bytes: both objects use the same master key, in any version. (Client's keys are
-    /// compared by the caller.)
+    /// Whether a copy may share the encrypted bytes: both objects use the same master key, in any
+    /// version. The caller compares customer keys.
     pub fn same_holder(&self, other: &Guard) -> bool {
         match (self, other) {
             (Guard::S3 { .. }, Guard::S3 { .. }) | (Guard::Customer, Guard::Customer) => true,
@@ -88,17 +89,17 @@ impl Guard {
     }
 }
 
-/// What the record of an encrypted version or upload says.
+/// The encryption metadata in the record of a version or upload.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Encryption {
-    /// Who holds the key.
+    /// The key holder.
     pub guard: Guard,
     pub wrapped: Wrapped,
-    /// Bytes as clients see them; 0 for an upload.
+    /// The size that clients see; 0 for an upload.
     pub plain: u64,
 }
 
-/// The encryption that a write asks for.
+/// The encryption that a write requests.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Asked {
     /// The bucket's default.
@@ -114,15 +115,15 @@ pub enum Asked {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AskedKms {
-    /// Key id; none: the ring's current key.
+    /// The key ID. `None` means the ring's current key.
     pub key: Option<String>,
-    /// JSON; empty: none.
+    /// JSON, or empty if there is no context.
     pub context: String,
     /// None: the bucket's default.
     pub bucket_key: Option<bool>,
 }
 
-/// The encryption of writes that ask for none.
+/// The default encryption, for writes that do not specify any.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BucketDefault {
     /// SSE-S3 or SSE-KMS.
@@ -149,7 +150,7 @@ impl Asked {
         }
     }
 
-    /// Whether the request asks for encryption.
+    /// Whether the request specifies encryption.
     pub fn is_said(&self) -> bool {
         *self != Asked::Nothing
     }
@@ -158,22 +159,22 @@ impl Asked {
 /// Messages are S3's.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EncryptionError {
-    /// SSE-C, and no key came.
+    /// The object uses SSE-C, but no key was sent.
     #[error(
         "The object was stored using a form of Server Side Encryption. The correct parameters must be provided to retrieve the object."
     )]
     KeyNeeded,
-    /// A key came, and the object is not SSE-C.
+    /// A key was sent, but the object does not use SSE-C.
     #[error("The encryption parameters are not applicable to this object.")]
     NotApplicable,
-    /// SSE-C, and another key came.
+    /// The object uses SSE-C, and the wrong key was sent.
     #[error("Access Denied")]
     WrongKey,
     #[error(
         "Access Denied: the bucket's BlockedEncryptionTypes does not allow new objects with SSE-C"
     )]
     CustomerKeysBlocked,
-    /// The upload is SSE-C, and no key came with the part.
+    /// The upload uses SSE-C, but no key was sent with the part.
     #[error(
         "The multipart upload initiate requested encryption. Subsequent part requests must include the appropriate encryption parameters."
     )]
@@ -185,20 +186,20 @@ pub enum EncryptionError {
     #[error("Key '{name}' does not exist")]
     NoSuchKey { name: String },
     /// The ring does not have the key that an object was wrapped with.
-    #[error("the master key {id} that guards this object is not in the key ring")]
+    #[error("the master key {id} for this object is not in the key ring")]
     MasterMissing {
-        /// Which one, as `minikv key list` shows it.
+        /// The key's ID, as shown by `minikv key list`.
         id: MasterKeyId,
         /// Its name, for SSE-KMS.
         name: Option<String>,
     },
     /// This server has no ring.
-    #[error("this server has no key ring, so it cannot encrypt with keys of its own")]
+    #[error("this server has no key ring, so it cannot encrypt with server-managed keys")]
     NoRing,
 }
 
 pub(super) mod wire {
-    //! The bytes. Numbers are final.
+    //! The stored format. Field numbers must never change.
 
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Encryption {
@@ -257,7 +258,7 @@ impl Encryption {
         let master = || {
             let id = <[u8; 8]>::try_from(stored.master.as_slice());
             id.map(MasterKeyId)
-                .map_err(|_| RecordError::new("the id of its master key is not one"))
+                .map_err(|_| RecordError::new("invalid master key ID"))
         };
         let guard = match stored.guard {
             1 => Guard::S3 { master: master()? },
@@ -270,12 +271,12 @@ impl Encryption {
             3 => Guard::Customer,
             other => {
                 return Err(RecordError::new(format!(
-                    "its encryption is of the unknown kind {other}"
+                    "unknown encryption type {other}"
                 )));
             }
         };
         let wrapped = Wrapped::of_bytes(&stored.wrapped)
-            .ok_or_else(|| RecordError::new("its wrapped key has another length"))?;
+            .ok_or_else(|| RecordError::new("its wrapped key has the wrong length"))?;
         Ok(Encryption {
             guard,
             wrapped,
@@ -303,7 +304,7 @@ impl BucketDefault {
             2 => DefaultMethod::Kms(stored.kms_key),
             other => {
                 return Err(RecordError::new(format!(
-                    "its default encryption is of the unknown kind {other}"
+                    "unknown default encryption type {other}"
                 )));
             }
         };
@@ -320,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrapped_key_is_bound_to_its_object_and_context() {
+    fn wrapped_key_is_bound_to_its_object_and_context() {
         let kms = |context: &str| {
             Guard::Kms(KmsGuard {
                 name: "a".into(),
@@ -347,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_an_error_and_no_panic() {
+    fn invalid_record_is_an_error_not_a_panic() {
         let wrapped = vec![7; 80];
         for bad in [
             wire::Encryption::default(),

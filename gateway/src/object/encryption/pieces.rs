@@ -8,11 +8,13 @@
 //! ```
 //! Always true:
 //! * only pieces with a valid tag are used;
-//! * there is at least one piece, and only the last one is marked as the last: a truncated content does not decrypt;
-//! * a key encrypts one content only (the caller ensures it), so no nonce repeats;
-//! * memory holds one piece, and the input.
+//! * there is at least one piece, and only the last one is marked as last, so truncated content
+//!   fails to decrypt;
+//! * a key encrypts only one object or part (the caller ensures this), so no nonce repeats;
+//! * only one piece and the input are held in memory.
 //!
-//! Number and mark are in the nonce instead of the associated data, as in the STREAM construction.
+//! The number and the last-piece flag are in the nonce instead of the associated data, as in the
+//! STREAM construction.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -22,22 +24,24 @@ use ring::aead::{Aad, LessSafeKey, Nonce};
 
 use super::keys::{DataKey, KeySalt};
 
-/// Plain bytes of a piece. Smaller pieces make small ranges cheaper, and everything else more expensive.
+/// Plaintext size of a piece. Smaller pieces make small ranges cheaper, but everything else more
+/// expensive.
 pub const PIECE: u64 = 64 << 10;
 /// Bytes that encryption adds to a piece.
 pub const TAG: u64 = 16;
 
-/// Number of pieces of a content of `plain` bytes.
+/// Number of pieces for `plain` bytes of content.
 fn pieces(plain: u64) -> u64 {
     plain.div_ceil(PIECE).max(1)
 }
 
-/// Encrypted length of a content of `plain` bytes.
+/// Encrypted length of `plain` bytes of content.
 pub fn sealed_len(plain: u64) -> u64 {
     plain.saturating_add(TAG.saturating_mul(pieces(plain)))
 }
 
-/// The inverse. For a length that no encrypted content has: the longest plain content that fits into it.
+/// The inverse of `sealed_len`. For a length that it never produces, returns the longest plaintext
+/// that fits.
 pub fn plain_len(sealed: u64) -> u64 {
     sealed.saturating_sub(TAG * sealed.div_ceil(PIECE + TAG).max(1))
 }
@@ -49,15 +53,15 @@ fn nonce(number: u64, last: bool) -> Nonce {
     Nonce::assume_unique_for_key(nonce)
 }
 
-/// A piece does not decrypt: it was changed, or the key is wrong.
+/// A piece fails to decrypt because it was modified or the key is wrong.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("encrypted piece {number} does not open: it was changed, or its key is another one")]
+#[error("cannot decrypt piece {number}: it was modified, or the key is wrong")]
 pub struct Unopened {
     /// Counted from 0 within the object or part.
     pub number: u64,
 }
 
-/// Encrypts a content.
+/// Encrypts one object or part.
 pub struct Sealer {
     /// On the heap: half a KiB of round keys would enlarge the future of every write.
     key: Box<LessSafeKey>,
@@ -117,13 +121,13 @@ impl Sealer {
         sealed.freeze()
     }
 
-    /// The last bytes.
+    /// Returns the remaining bytes.
     pub fn finish(mut self) -> Bytes {
         self.seal(true);
         self.take()
     }
 
-    /// Encrypts a complete content.
+    /// Encrypts a whole buffer.
     pub fn seal_all(mut self, bytes: &[u8]) -> Bytes {
         self.reserve(bytes.len());
         self.update(bytes);
@@ -131,7 +135,7 @@ impl Sealer {
     }
 }
 
-/// A stretch of content under one key: an object, or a part of one.
+/// A run of content encrypted under one key: a whole object, or one part.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stretch {
     /// Number and salt of a part.
@@ -166,7 +170,7 @@ impl Wanted {
         self.range.end.div_ceil(PIECE).max(self.first_piece() + 1)
     }
 
-    /// Within the stretch.
+    /// The encrypted byte range within the stretch.
     fn sealed(&self) -> Range<u64> {
         let end = self.end_piece() * (PIECE + TAG);
         self.first_piece() * (PIECE + TAG)..end.min(sealed_len(self.stretch.plain))
@@ -233,7 +237,7 @@ impl Opener {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next plain bytes; `None`: push more first, or these were all.
+    /// The next plain bytes. `None` if more input is needed or the range is complete.
     pub fn open_next(&mut self) -> Result<Option<Bytes>, Unopened> {
         loop {
             let Some(piece) = self.piece()? else {
@@ -245,7 +249,7 @@ impl Opener {
         }
     }
 
-    /// Whether every byte of the range came out.
+    /// Whether the whole range has been returned.
     pub fn is_done(&self) -> bool {
         self.current.is_none() && self.wanted.is_empty()
     }
@@ -315,7 +319,7 @@ mod tests {
         }]
     }
 
-    /// Opens a range, fed in pieces of `feed` bytes.
+    /// Decrypts a range, pushing `feed` bytes at a time.
     fn open(
         stretches: Vec<Stretch>,
         sealed: &[u8],
@@ -338,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_are_known_from_one_another() {
+    fn plain_and_sealed_lengths_convert_to_each_other() {
         let piece = PIECE as usize;
         for len in [
             0,
@@ -365,9 +369,9 @@ mod tests {
         }
     }
 
-    /// Every bit counts: whichever piece is changed, cut off, doubled or moved, no wrong byte comes out.
+    /// No wrong byte is returned, whichever piece is modified, truncated, duplicated or moved.
     #[test]
-    fn what_was_changed_does_not_open() {
+    fn tampered_content_fails_to_decrypt() {
         let plain = noise(2 * PIECE as usize + 100);
         let sealed = seal(&plain);
         let all = 0..plain.len() as u64;
@@ -392,24 +396,24 @@ mod tests {
                 "byte {at}"
             );
         }
-        // Two pieces change places.
+        // Swap two pieces.
         let mut moved = sealed.clone();
         moved[..2 * step].rotate_left(step);
         assert!(open(whole(plain.len()), &moved, all, 1 << 20).is_err());
-        // Cut at a piece, with a record that agrees.
+        // Truncate at a piece boundary, with a matching length in the record.
         let cut = 2 * PIECE as usize;
         assert_eq!(
             open(whole(cut), &sealed[..2 * step], 0..cut as u64, 1 << 20),
             Err(Unopened { number: 1 }),
             "the last piece was not sealed as the last"
         );
-        // Grown by a piece.
+        // Append a piece.
         let more = [&sealed[..], &sealed[..step]].concat();
         assert!(open(whole(3 * PIECE as usize), &more, 0..3 * PIECE, 1 << 20).is_err());
     }
 
     #[test]
-    fn equal_pieces_do_not_look_alike() {
+    fn identical_pieces_have_different_ciphertexts() {
         let sealed = seal(&vec![0; 3 * PIECE as usize]);
         let step = (PIECE + TAG) as usize;
         assert_ne!(sealed[..step], sealed[step..2 * step]);
@@ -419,9 +423,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// Whatever the sizes of the content, of its parts and of what arrives at a time.
+        /// Holds for any content, part and input sizes.
         #[test]
-        fn every_range_is_the_plain_bytes(
+        fn every_range_decrypts_to_the_original_bytes(
             sizes in proptest::collection::vec(0_usize..200_000, 1..4),
             parts in any::<bool>(),
             (a, b) in (any::<prop::sample::Index>(), any::<prop::sample::Index>()),

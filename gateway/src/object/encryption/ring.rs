@@ -1,4 +1,4 @@
-//! The key ring: master keys by name, each in versions.
+//! The key ring: named master keys, each with one or more versions.
 //!
 //! ```toml
 //! current = "minikv"           # for SSE-S3, and for SSE-KMS without a key id
@@ -31,7 +31,7 @@ impl NamedKey {
     pub fn newest(&self) -> &MasterKey {
         self.versions
             .last()
-            .expect("no key is made or read without a version")
+            .expect("every key has at least one version")
     }
 
     /// Their ids, oldest first.
@@ -45,23 +45,23 @@ impl NamedKey {
 pub struct KeyRing {
     current: String,
     keys: Vec<NamedKey>,
-    /// Other nodes may encrypt with these already. Here they only decrypt.
+    /// Keys that other nodes may already encrypt with. On this node they only decrypt.
     announced: Vec<MasterKey>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RingError {
-    #[error("it is no key ring: {0}")]
+    #[error("invalid key ring: {0}")]
     Form(String),
-    #[error("`{0}` is no name for a key: 1 to 64 letters, digits, `-`, `_` or `.`")]
+    #[error("`{0}` is not a valid key name: use 1 to 64 letters, digits, `-`, `_` or `.`")]
     Name(String),
-    #[error("there is a key `{0}` already")]
+    #[error("key `{0}` already exists")]
     Exists(String),
-    #[error("there is no key `{0}`")]
+    #[error("key `{0}` does not exist")]
     Absent(String),
     #[error("key `{0}` has no version, or one that is not 32 bytes in base64")]
     Versions(String),
-    #[error("the key {0} stands there twice")]
+    #[error("the key {0} appears twice")]
     Twice(MasterKeyId),
 }
 
@@ -143,7 +143,7 @@ impl KeyRing {
             current: self.current.clone(),
             keys: self.keys.iter().map(key).collect(),
         };
-        Zeroizing::new(toml::to_string(&file).expect("strings and lists of them are TOML"))
+        Zeroizing::new(toml::to_string(&file).expect("strings and string lists always serialize to TOML"))
     }
 
     /// Adds a key, for requests that name it.
@@ -170,7 +170,8 @@ impl KeyRing {
         Ok(())
     }
 
-    /// Adds the keys and versions of another copy of this ring. Whoever has more of them also says which key is current.
+    /// Adds the keys and versions from another copy of this ring. If that copy adds any, its
+    /// current key is adopted too.
     pub fn merge(&mut self, other: &KeyRing) {
         let mut has_more = false;
         for key in &other.keys {
@@ -195,7 +196,7 @@ impl KeyRing {
         }
     }
 
-    /// This ring, which can also open what `newer` encrypts.
+    /// Returns this ring, extended to decrypt what `newer` encrypts.
     pub fn opening(&self, newer: &KeyRing) -> KeyRing {
         let versions = newer.keys.iter().flat_map(|key| &key.versions);
         let new = versions.filter(|version| self.master(version.id()).is_none());
@@ -224,7 +225,8 @@ impl KeyRing {
         self.named(&self.current).ok_or(EncryptionError::NoRing)
     }
 
-    /// The key of an SSE-KMS key id: a name, `alias/NAME`, `key/NAME` or an ARN that ends like this. None: the current key.
+    /// Resolves an SSE-KMS key ID: a name, `alias/NAME`, `key/NAME`, or an ARN that ends with one
+    /// of these. `None` means the current key.
     pub fn kms(&self, asked: Option<&str>) -> Result<&NamedKey, EncryptionError> {
         let Some(asked) = asked.filter(|asked| !asked.is_empty()) else {
             return self.current();
@@ -260,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_is_read_as_it_was_written() {
+    fn key_ring_round_trips() {
         let mut ring = KeyRing::new("minikv", key(1)).unwrap();
         ring.add("payroll", key(2)).unwrap();
         ring.rotate("minikv", key(3)).unwrap();
@@ -268,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_rotation_the_old_key_still_opens() {
+    fn old_key_still_decrypts_after_rotation() {
         let mut ring = KeyRing::new("minikv", key(1)).unwrap();
         let before = ring.current().unwrap().newest().id();
         ring.rotate("minikv", key(2)).unwrap();
@@ -277,9 +279,10 @@ mod tests {
         assert_eq!(ring.master(key(9).id()), None);
     }
 
-    /// After a rotation on one node, the others must read what it writes before they use the new key themselves.
+    /// After a rotation on one node, the others must be able to read its writes before they use the
+    /// new key themselves.
     #[test]
-    fn an_announced_key_opens_and_does_not_encrypt() {
+    fn announced_key_decrypts_but_does_not_encrypt() {
         let old = KeyRing::new("minikv", key(1)).unwrap();
         let mut new = old.clone();
         new.rotate("minikv", key(2)).unwrap();
@@ -304,7 +307,7 @@ mod tests {
         behind.merge(&changed);
         ahead.merge(&old);
         assert_eq!((&behind, &ahead), (&changed, &changed));
-        // A store that had a ring of its own before it became a part of a cluster.
+        // A store that had its own ring before it joined a cluster.
         let mut own = KeyRing::new("minikv", key(9)).unwrap();
         own.merge(&changed);
         for fill in [1, 2, 3, 9] {
@@ -313,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kms_key_id_is_a_name_an_alias_or_an_arn() {
+    fn kms_key_id_is_a_name_alias_or_arn() {
         let mut ring = KeyRing::new("minikv", key(1)).unwrap();
         ring.add("pay-roll", key(2)).unwrap();
         for (asked, name) in [
@@ -336,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_that_is_not_whole_is_refused() {
+    fn invalid_key_ring_is_rejected() {
         let good = KeyRing::new("a", key(1)).unwrap();
         let text = key(1).text().to_string();
         for bad in [

@@ -4,12 +4,12 @@
 //!   written ----- n days -----|-- rounded up to midnight --> due
 //! ```
 //! Always true:
-//! * a version is due at the midnight (UTC) after its days are over, not earlier;
+//! * a version is due at the first midnight (UTC) after its days have elapsed, never earlier;
 //! * a version that is due stays due;
-//! * of several rules the earliest counts; a disabled one is ignored;
+//! * if several rules match, the earliest date wins; disabled rules are ignored;
 //! * a delete marker has neither tags nor size, so a filter on either does not match it.
 //!
-//! Tests use shorter days. Headers in answers always use real days.
+//! Tests use shorter days. Response headers always use real days.
 
 use super::{Expiration, Filter, Lifecycle, Rule};
 use crate::object::dates;
@@ -18,12 +18,12 @@ use crate::object::tags::Tags;
 /// A day, in milliseconds.
 pub const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// What filters compare.
+/// The object attributes that filters compare.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     pub key: &'a [u8],
     pub tags: &'a Tags,
-    /// As clients see it.
+    /// The size that clients see.
     pub size: u64,
 }
 
@@ -77,7 +77,7 @@ impl Lifecycle {
             };
             rule.filter.fits(object).then_some((at, rule))
         });
-        // Of equal dates the first rule counts.
+        // On equal dates, the first rule wins.
         goes.min_by_key(|(at, _)| *at)
     }
 
@@ -92,8 +92,8 @@ impl Lifecycle {
             })
     }
 
-    /// Whether a version that was replaced at `since_ms`, with `newer` newer noncurrent versions, is deleted. Returns how many
-    /// the rule keeps. A delete marker has no subject.
+    /// Whether a version is due that was replaced at `since_ms` and has `newer` newer noncurrent
+    /// versions. Returns how many versions the rule keeps. `version` is `None` for a delete marker.
     pub fn noncurrent_is_due(
         &self,
         now_ms: u64,
@@ -197,16 +197,17 @@ mod tests {
         }
     }
 
-    /// S3's own example: written on January 15th at 10:30, three days: gone on the 19th at 0:00.
+    /// S3's own example: written on January 15 at 10:30 with three days, it expires on January 19
+    /// at 00:00.
     #[test]
-    fn days_end_at_the_midnight_after_them() {
+    fn expiration_is_rounded_up_to_the_next_midnight() {
         let written = dates::parse_http_date("Wed, 15 Jan 2014 10:30:00 GMT").unwrap() * 1000;
         let at = due_at(written, 3, DAY_MS);
         assert_eq!(dates::http_date(at / 1000), "Sun, 19 Jan 2014 00:00:00 GMT");
     }
 
     #[test]
-    fn the_earliest_rule_that_fits_counts() {
+    fn earliest_matching_rule_wins() {
         let tags = Tags::new(Tagged::Object, vec![("a".into(), "1".into())]).unwrap();
         let none = Tags::default();
         let with = |filter: Filter, days| Rule {
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_that_were_replaced_go_by_age_and_number() {
+    fn noncurrent_versions_expire_by_age_and_count() {
         let kept = |days, keep| Rule {
             expiration: None,
             noncurrent: Some(Noncurrent { days, keep }),
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn markers_that_hide_nothing_go_at_once_or_with_the_days() {
+    fn expired_delete_markers_are_removed_immediately_or_after_the_days() {
         let due =
             |rule: Rule, day: u64| of(vec![rule]).marker_is_due(day * DAY_MS, b"k", 5, DAY_MS);
         assert!(due(rule("k", Expiration::Marker(true)), 0));
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_told_date_and_rule() {
+    fn expiration_header_has_the_date_and_rule_id() {
         let mut named = rule("", Expiration::Days(3));
         named.id = "a rule, \"ä\"".into();
         let told = of(vec![named]).expiration_header(&subject("k", &Tags::default()), 0);
@@ -349,10 +350,11 @@ mod tests {
     }
 
     proptest! {
-        /// What the rules say together is what each of them says alone; a disabled one says nothing; what is due stays
-        /// due, is within the walked prefixes, and was old enough.
+        /// Combined rules give the same result as each rule alone, and a disabled rule has no
+        /// effect. An item that is due stays due, is within the scanned prefixes, and is old
+        /// enough.
         #[test]
-        fn rules_say_together_what_each_says_alone(
+        fn combined_rules_agree_with_each_rule_alone(
             rules in proptest::collection::vec(any_rule(), 0..5),
             key in proptest::sample::select(vec!["", "a", "abc", "b", "b/x", "c"]),
             colour in proptest::option::of(proptest::sample::select(vec!["red", "blue"])),

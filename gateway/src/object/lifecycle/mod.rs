@@ -5,9 +5,10 @@
 //!                               |
 //!                               +--> due: which versions and uploads are due; x-amz-expiration
 //! ```
-//! Always true: stored rules were checked, and none asks for something that minikv does not do (transitions).
+//! Always true: stored rules have been validated, and none uses an unsupported feature
+//! (transitions).
 //!
-//! Elsewhere: the core walks through buckets and deletes what is due.
+//! Elsewhere: the core scans buckets and deletes the items that are due.
 
 pub mod check;
 pub mod due;
@@ -31,7 +32,7 @@ pub struct Rule {
     pub filter: Filter,
     /// For current versions.
     pub expiration: Option<Expiration>,
-    /// For versions that were replaced.
+    /// For noncurrent versions.
     pub noncurrent: Option<Noncurrent>,
     /// Aborts uploads this many days after they were created.
     pub abort_days: Option<u32>,
@@ -55,7 +56,7 @@ pub enum Form {
     One,
     /// `<Filter><And>`.
     And,
-    /// The old form: `<Prefix>` in the rule itself.
+    /// The legacy form: `<Prefix>` directly in the rule.
     Prefix,
 }
 
@@ -70,7 +71,7 @@ pub enum Expiration {
     Marker(bool),
 }
 
-/// For versions that were replaced.
+/// For noncurrent versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Noncurrent {
     /// Days after they were replaced.

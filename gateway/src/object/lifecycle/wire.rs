@@ -1,4 +1,4 @@
-//! Rules as bytes, within the settings of a bucket. Numbers are final.
+//! The stored format of lifecycle rules in a bucket's settings. Field numbers must never change.
 
 use super::{Expiration, Filter, Form, Lifecycle, Noncurrent, Rule};
 use crate::object::record::RecordError;
@@ -105,7 +105,7 @@ fn rule_of_wire(stored: OneRule) -> Result<Rule, RecordError> {
         0 => Form::One,
         1 => Form::And,
         2 => Form::Prefix,
-        other => return Err(RecordError::new(format!("form {other} of a rule"))),
+        other => return Err(RecordError::new(format!("unknown lifecycle rule form {other}"))),
     };
     let filter = Filter {
         form,

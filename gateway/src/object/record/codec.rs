@@ -225,7 +225,7 @@ impl PartRecord {
                 None => None,
                 Some(salt) => Some(
                     KeySalt::try_from(salt.as_slice())
-                        .map_err(|_| RecordError::new("the salt of a part has another length"))?,
+                        .map_err(|_| RecordError::new("a part's salt has the wrong length"))?,
                 ),
             },
             compression: stored.compression.map(Compression::of_wire).transpose()?,
@@ -236,7 +236,8 @@ impl PartRecord {
 impl ListedRecord {
     pub fn decode(bytes: Bytes) -> Result<ListedRecord, RecordError> {
         let stored = wire::Listed::decode(bytes).map_err(|error| RecordError(error.to_string()))?;
-        // The algorithm of a later version is left out: one such object must not make its bucket unreadable.
+        // Omit an algorithm from a newer version: one such object must not make its bucket
+        // unreadable.
         let checksum = stored.checksum.and_then(|found| {
             let known = algorithm(found.algorithm).ok()?;
             Some((known, kind_of(found.composite_of)))

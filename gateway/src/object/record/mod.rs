@@ -1,7 +1,7 @@
 //! What the gateway stores with a version, an upload or a part. Opaque to the core.
 //!
-//! Encoded as protocol buffers: fields are added, never renumbered, and a reader skips what it does not know. Golden
-//! bytes in the tests keep old records readable.
+//! Encoded as protocol buffers: fields are added but never renumbered, and readers skip unknown
+//! fields. Golden bytes in the tests keep old records readable.
 //!
 //! Always true: a record is at most 16 KiB (headers of a request are at most 8 KiB, checked at the edge).
 
@@ -49,7 +49,7 @@ pub struct ObjectRecord {
 }
 
 impl ObjectRecord {
-    /// Size as clients see it, of a version that takes `stored` bytes.
+    /// The size that clients see, for a version that occupies `stored` bytes.
     pub fn size(&self, stored: u64) -> u64 {
         match (&self.compression, &self.encryption) {
             (Some(compression), _) => compression.plain,
@@ -58,7 +58,7 @@ impl ObjectRecord {
         }
     }
 
-    /// Size before encryption, of a version in one piece that takes `stored` bytes.
+    /// The size before encryption, for a single-part version that occupies `stored` bytes.
     pub fn unsealed(&self, stored: u64) -> u64 {
         match self.encryption {
             Some(_) => pieces::plain_len(stored),
@@ -71,7 +71,7 @@ impl ObjectRecord {
     }
 }
 
-/// The record of an upload. CompleteMultipartUpload gives it to the new version.
+/// The record of an upload. CompleteMultipartUpload passes it on to the new version.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UploadRecord {
     /// Headers, metadata and owner of the new version.
@@ -84,14 +84,14 @@ pub struct UploadRecord {
     pub kind: Kind,
     /// Whether the client named the algorithm. Listings show it only then.
     pub named: bool,
-    /// Headers of the request that policies evaluate again for each part, by lower-case name.
+    /// Request headers that policies evaluate again for each part, with lowercase names.
     pub policy_headers: Vec<(String, String)>,
 }
 
 /// The record of a part.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PartRecord {
-    /// Of the upload's algorithm, and of the client's if that is another one.
+    /// The checksum in the upload's algorithm, and in the client's if that differs.
     pub checksums: Vec<Checksum>,
     /// Derives the part's key from the upload's data key; none: the part is not encrypted.
     pub salt: Option<KeySalt>,
@@ -100,7 +100,7 @@ pub struct PartRecord {
 }
 
 impl PartRecord {
-    /// Size as clients see it, of a part that takes `stored` bytes.
+    /// The size that clients see, for a part that occupies `stored` bytes.
     pub fn size(&self, stored: u64) -> u64 {
         match self.compression {
             Some(compression) => compression.plain,
@@ -108,7 +108,7 @@ impl PartRecord {
         }
     }
 
-    /// Size before encryption, of a part that takes `stored` bytes.
+    /// The size before encryption, for a part that occupies `stored` bytes.
     pub fn unsealed(&self, stored: u64) -> u64 {
         match self.salt {
             Some(_) => pieces::plain_len(stored),
@@ -132,12 +132,12 @@ pub struct ListedRecord {
     pub owner: Option<Bytes>,
     /// None: STANDARD.
     storage_class: Option<Bytes>,
-    /// Size as clients see it, of an encrypted or compressed version.
+    /// The size that clients see, for an encrypted or compressed version.
     plain: Option<u64>,
 }
 
 impl ListedRecord {
-    /// Size as clients see it, of a version that takes `stored` bytes.
+    /// The size that clients see, for a version that occupies `stored` bytes.
     pub fn size(&self, stored: u64) -> u64 {
         self.plain.unwrap_or(stored)
     }

@@ -56,9 +56,9 @@ fn guards() -> [Guard; 3] {
     [Guard::S3 { master }, Guard::Kms(kms), Guard::Customer]
 }
 
-/// The format is final.
+/// The format must never change.
 #[test]
-fn the_bytes_of_a_compressed_record_never_change() {
+fn compressed_record_encoding_is_stable() {
     use crate::object::compression::Codec;
     let compression = |codec| {
         Some(Compression {
@@ -95,9 +95,9 @@ fn the_bytes_of_a_compressed_record_never_change() {
     assert!(PartRecord::decode(&newer.encode_to_vec()).is_err());
 }
 
-/// The format is final. Records without these fields are in the other tests.
+/// The format must never change. Other tests cover records without these fields.
 #[test]
-fn the_bytes_of_labels_never_change() {
+fn label_encoding_is_stable() {
     let record = |class, redirect| ObjectRecord {
         labels: Labels::new(Some(class), Some(redirect)).unwrap(),
         ..ObjectRecord::default()
@@ -114,9 +114,9 @@ fn the_bytes_of_labels_never_change() {
     assert!(record("STANDARD", "").encode().is_empty());
 }
 
-/// The format is final; the wrapped key lies between the kind and the size.
+/// The format must never change. The wrapped key is between the type and the size.
 #[test]
-fn the_bytes_of_an_encrypted_record_never_change() {
+fn encrypted_record_encoding_is_stable() {
     let wrapped = "07".repeat(80);
     let shown = guards().map(|guard| {
         let record = encrypted(guard);
@@ -142,9 +142,9 @@ fn the_bytes_of_an_encrypted_record_never_change() {
     );
 }
 
-/// A listing shows of a record what a HEAD would.
+/// A listing shows the same values as a HEAD.
 #[test]
-fn a_listing_reads_the_same_record() {
+fn listed_record_agrees_with_the_full_record() {
     let records = guards().map(encrypted);
     for record in records.into_iter().chain([full(), ObjectRecord::default()]) {
         let listed = ListedRecord::decode(record.encode()).unwrap();
@@ -160,7 +160,7 @@ fn a_listing_reads_the_same_record() {
 }
 
 #[test]
-fn records_are_read_as_they_were_written() {
+fn records_round_trip() {
     for record in [full(), ObjectRecord::default()] {
         assert_eq!(ObjectRecord::decode(&record.encode()).unwrap(), record);
         for algorithm in Algorithm::ALL {
@@ -188,9 +188,9 @@ fn records_are_read_as_they_were_written() {
     }
 }
 
-/// The format is final: a record written by this version is read by every later one.
+/// The format must never change: every later version must be able to read these records.
 #[test]
-fn the_bytes_of_a_record_never_change() {
+fn record_encoding_is_stable() {
     insta::assert_snapshot!(hex(&full().encode()), @"0a0a746578742f706c61696e12086e6f2d63616368651a06696e6c696e652204677a69702a0264653201303a030a01613a070a01621202c3a4420a080112040102030418074a026d65");
     let upload = UploadRecord {
         object: ObjectRecord::default(),
@@ -210,9 +210,9 @@ fn the_bytes_of_a_record_never_change() {
     insta::assert_snapshot!(hex(&part.encode()), @"0a080802120401020304");
 }
 
-/// The format is final. Algorithms 1 to 5 are also in the other tests.
+/// The format must never change. Other tests also cover algorithms 1 to 5.
 #[test]
-fn the_numbers_of_algorithms_never_change() {
+fn algorithm_numbers_are_stable() {
     let numbers = Algorithm::ALL.map(|algorithm| {
         let checksums = vec![Checksum::full(algorithm, vec![7; algorithm.value_len()])];
         let record = PartRecord {
@@ -235,9 +235,9 @@ fn the_numbers_of_algorithms_never_change() {
     ");
 }
 
-/// One object of a newer version must not make its bucket unreadable.
+/// One object written by a newer version must not make its bucket unreadable.
 #[test]
-fn a_listing_leaves_out_an_algorithm_that_it_does_not_know() {
+fn listing_omits_an_unknown_algorithm() {
     let newer = wire::Object {
         checksum: Some(wire::Checksum {
             algorithm: 99,
@@ -253,11 +253,11 @@ fn a_listing_leaves_out_an_algorithm_that_it_does_not_know() {
 }
 
 #[test]
-fn what_cannot_be_read_is_an_error_and_no_panic() {
+fn invalid_record_is_an_error_not_a_panic() {
     assert!(ObjectRecord::decode(&[0xff, 0xff]).is_err());
     assert!(
         UploadRecord::decode(&[]).is_err(),
-        "an upload without an algorithm is none"
+        "an upload record requires an algorithm"
     );
     let short = wire::Object {
         checksum: Some(wire::Checksum {
@@ -275,7 +275,7 @@ fn what_cannot_be_read_is_an_error_and_no_panic() {
 }
 
 #[test]
-fn bytes_of_latin_1_headers_and_policy_headers_never_change() {
+fn latin1_and_policy_header_encoding_is_stable() {
     let mut object = ObjectRecord::default();
     object.headers.content_disposition = Some("ü".into());
     object.headers.latin1 = 0b100;

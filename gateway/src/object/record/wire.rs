@@ -1,4 +1,4 @@
-//! The bytes of records. Numbers are final.
+//! The stored format of records. Field numbers must never change.
 
 use bytes::Bytes;
 

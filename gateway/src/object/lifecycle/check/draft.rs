@@ -1,4 +1,4 @@
-//! Rules as the document has them, not checked yet. Fields are named after its elements.
+//! Unvalidated rules as they appear in the document. Fields are named after its elements.
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Draft {

@@ -3,8 +3,9 @@
 //! If the first rule of a document has a `Filter`, all of its rules must have one; otherwise all of them have the old
 //! `Prefix`.
 //!
-//! Always true: minikv can do everything that a checked rule asks for. Transitions between storage classes are refused by
-//! name, after all other checks, so that a document that S3 refuses gets S3's answer.
+//! Always true: minikv supports everything in a validated rule. Storage class transitions are
+//! rejected with an error that names them, after all other checks, so that a document that S3
+//! rejects gets S3's error.
 
 mod draft;
 
@@ -15,20 +16,20 @@ pub use draft::{Conditions, Draft, DraftAbort, DraftExpiration, DraftFilter, Dra
 use super::due::DAY_MS;
 use super::{Expiration, Filter, Form, Lifecycle, Noncurrent, Rule};
 
-/// Most rules of a bucket.
+/// Maximum rules per bucket.
 const MAX_RULES: usize = 1000;
-/// Longest id, in UTF-16 units, as S3 counts.
+/// Maximum ID length in UTF-16 code units, as S3 counts it.
 const MAX_ID: usize = 255;
-/// Longest prefix: the longest key.
+/// Maximum prefix length, which is the maximum key length.
 const MAX_PREFIX: usize = 1024;
-/// Most tags of a filter: an object has no more.
+/// Maximum tags per filter, which is the maximum per object.
 const MAX_TAGS: usize = 10;
-/// Most noncurrent versions that a rule keeps.
+/// Maximum number of noncurrent versions that a rule can keep.
 const MAX_KEEP: u32 = 500;
 /// Largest size that a filter may name.
 const MAX_SIZE: u64 = 1_099_511_627_776_000;
 
-/// Why rules are refused.
+/// Why rules are rejected.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LifecycleError {
     #[error(
@@ -53,7 +54,7 @@ fn request<T>(what: impl Into<String>) -> Checked<T> {
     Err(LifecycleError::Request(what.into()))
 }
 
-/// `make_id` makes an id for a rule without one.
+/// `make_id` generates an ID for a rule that has none.
 pub fn check(
     drafts: Vec<Draft>,
     minimum_varies: bool,
@@ -206,7 +207,7 @@ fn conditions(given: &Conditions, form: Form) -> Checked<Filter> {
         return argument("The maximum size of a prefix is 1024.");
     }
     if given.tags.len() > MAX_TAGS {
-        return argument("A filter names at most 10 tags, as an object has no more.");
+        return argument("A filter can have at most 10 tags, the maximum for an object.");
     }
     let mut tags: Vec<(String, String)> = Vec::new();
     for (key, value) in &given.tags {
@@ -285,7 +286,7 @@ fn positive(days: i32, action: &str) -> Checked<u32> {
     }
 }
 
-/// Two rules of the old kind must not do the same to one key.
+/// Two legacy (`Prefix`) rules must not apply the same action to the same key.
 fn overlaps(rules: &[Rule]) -> Checked<()> {
     type Acts = fn(&Rule) -> bool;
     let actions: [(&str, Acts); 3] = [

@@ -38,7 +38,7 @@ fn says(error: LifecycleError) -> (&'static str, String) {
 }
 
 #[test]
-fn rules_get_ids_and_keep_theirs() {
+fn missing_rule_ids_are_generated_and_given_ones_kept() {
     let named = Draft {
         id: Some("mine".into()),
         ..draft()
@@ -65,9 +65,9 @@ fn rules_get_ids_and_keep_theirs() {
     );
 }
 
-/// One thing wrong each: the code and, where one was recorded, the words of S3.
+/// Each case has one mistake, and expects S3's code and, where it was recorded, S3's message.
 #[test]
-fn what_is_wrong_is_told_as_s3_tells_it() {
+fn invalid_rules_get_the_same_errors_as_s3() {
     type Change = fn(&mut Draft);
     fn expiration(draft: &mut Draft) -> &mut DraftExpiration {
         draft.expiration.get_or_insert_default()
@@ -303,7 +303,7 @@ fn what_is_wrong_is_told_as_s3_tells_it() {
 }
 
 #[test]
-fn the_old_form_is_taken_as_it_was() {
+fn legacy_prefix_rules_are_accepted() {
     let old = |prefix: &str| Draft {
         filter: None,
         prefix: Some(prefix.into()),
