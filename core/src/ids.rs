@@ -4,12 +4,12 @@
 
 use std::fmt;
 
-/// One Raft group. Group 0 is the directory; groups 1 and up hold vshards.
+/// One Raft group. Group 0 is the directory; groups 1 and up hold shards.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct GroupId(pub u16);
 
 impl GroupId {
-    /// Nodes, map, tenants, users, keys, policies and bucket facts. It has no objects.
+    /// Nodes, the shard map, tenants, users, keys, policies and bucket state. It has no objects.
     pub const DIRECTORY: GroupId = GroupId(0);
 }
 
@@ -21,10 +21,11 @@ impl fmt::Display for GroupId {
 
 /// A node of the cluster; never reused.
 ///
-/// A gateway keeps nothing, so no directory lists it. Its id has the highest bit, which no other node's has:
+/// A gateway stores nothing, so the directory does not list it. Its ID has the highest bit set,
+/// unlike that of any other node:
 ///
 /// ```text
-///   1 | number of the token that let it in, 20 bits | from its key, 43 bits
+///   1 | number of the token that admitted it, 20 bits | from its key, 43 bits
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct NodeId(pub u64);
@@ -32,7 +33,7 @@ pub struct NodeId(pub u64);
 impl NodeId {
     const GATEWAY: u64 = 1 << 63;
     const KEY_BITS: u32 = 43;
-    /// Tokens for gateways that a cluster can make.
+    /// The maximum number of gateway tokens that a cluster can issue.
     pub const MAX_GATEWAY_TOKENS: u32 = 1 << 20;
 
     /// `key`: the SHA-256 of its public key.
@@ -47,17 +48,17 @@ impl NodeId {
         self.0 & Self::GATEWAY != 0
     }
 
-    /// Number of the token that let this gateway in.
+    /// The number of the token that admitted this gateway.
     pub fn gateway_token(self) -> u32 {
         ((self.0 & !Self::GATEWAY) >> Self::KEY_BITS) as u32
     }
 }
 
-/// A new bucket has a new id, also if a deleted one had the same name. Starts at 1.
+/// A new bucket gets a new ID, even if a deleted one had the same name. Starts at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct BucketId(pub u64);
 
-/// The tenant `default` has 1.
+/// The tenant `default` has ID 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TenantId(pub u64);
 
@@ -82,22 +83,22 @@ impl VShard {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StageId {
     pub group: GroupId,
-    /// `recover --accept-loss` raises it, because a lost index is then committed a second time.
+    /// `recover --accept-loss` increments it, because a lost index is then committed a second time.
     pub incarnation: u32,
     pub index: u64,
 }
 
-/// An immutable run of up to 4 MiB of one object version or part.
+/// An immutable piece, up to 4 MiB, of one object version or part.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ChunkId {
-    /// Vshard of the object.
+    /// The object's shard.
     pub vshard: VShard,
     pub stage: StageId,
     /// Number within the stage, from 0.
     pub ordinal: u32,
 }
 
-/// The entry that has the bytes of an inline object as its payload.
+/// The entry whose payload holds the data of an inline object.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct PayloadId {
     pub group: GroupId,
@@ -125,10 +126,12 @@ impl fmt::Display for TxnId {
     }
 }
 
-/// Apply makes it from the vshard's sequence. Clients see 32 lower-case hex digits.
+/// Derived from the shard's sequence number when an entry is applied. Clients see 32 lowercase hex
+/// digits.
 ///
-/// It has the sequence, the vshard and 56 check bits, scrambled by a fixed bijection. So ids do not show how busy a
-/// store is, the sequence is found without a lookup, and invented ids are noticed.
+/// It contains the sequence, the shard and 56 check bits, scrambled by a fixed bijection. IDs
+/// therefore do not reveal how busy a store is, the sequence can be recovered without a lookup, and
+/// made-up IDs are detected.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct VersionId(pub u128);
 
@@ -141,13 +144,13 @@ impl VersionId {
         ))
     }
 
-    /// The sequence, if this id was given out for a key of `vshard`.
+    /// The sequence, if this ID was issued for a key of `vshard`.
     pub fn open(self, vshard: VShard) -> Option<u64> {
         let seq = self.seq();
         (VersionId::seal(vshard, seq) == self).then_some(seq)
     }
 
-    /// The sequence of an id that is known to have been given out.
+    /// The sequence of an ID that is known to be valid.
     pub(crate) fn seq(self) -> u64 {
         (unscramble(self.0) >> 64) as u64
     }
@@ -163,7 +166,8 @@ impl fmt::Display for VersionId {
     }
 }
 
-/// Clients see 32 lower-case hex digits. It has the entry that created the upload, as a stage id does.
+/// Clients see 32 lowercase hex digits. Like a stage ID, it identifies the entry that created the
+/// upload.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct UploadId(pub u128);
 
@@ -173,15 +177,15 @@ impl UploadId {
         UploadId(scramble(u128::from_be_bytes(Self::name(created))))
     }
 
-    /// The upload's name in rows: incarnation, index, group, check bits. So the uploads of a key are in the order of
-    /// their creation. `None`: the id was invented.
+    /// The upload's name in rows: incarnation, index, group, check bits. The uploads of a key
+    /// therefore sort by creation. Returns `None` for an invalid ID.
     pub fn open(self) -> Option<[u8; 16]> {
         let name = unscramble(self.0).to_be_bytes();
         let created = Self::created(name);
         (Self::name(created) == name).then_some(name)
     }
 
-    /// The group that created the upload. `None`: the id was invented.
+    /// The group that created the upload, or `None` for an invalid ID.
     pub fn group(self) -> Option<GroupId> {
         Some(Self::created(self.open()?).group)
     }
@@ -285,7 +289,7 @@ mod tests {
 
     /// A client keeps version and upload ids for years.
     #[test]
-    fn ids_of_clients_stay_readable() {
+    fn client_visible_ids_are_stable() {
         assert_eq!(
             VersionId::seal(VShard(7), 42).to_string(),
             "ae5dba84fd09c071c93a7a4d11c12b8e"
@@ -302,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invented_id_is_noticed() {
+    fn made_up_id_is_detected() {
         for seq in [0, 1, 42, u64::MAX] {
             let id = VersionId::seal(VShard(7), seq);
             assert_eq!(id.open(VShard(7)), Some(seq));

@@ -25,7 +25,7 @@ mod shuttled {
     pub(crate) use shuttle::sync::atomic::{AtomicU32, AtomicU64};
     use shuttle::sync::{self, MutexGuard};
 
-    /// As parking_lot's, not poisoned by a panic. A panic ends the test anyway.
+    /// Like parking_lot's, it is not poisoned by a panic. A panic ends the test anyway.
     #[derive(Default, Debug)]
     pub(crate) struct Mutex<T>(sync::Mutex<T>);
 
@@ -57,7 +57,7 @@ mod shuttled {
         }
     }
 
-    /// As simple as possible, because the tests are for the code that uses it.
+    /// Deliberately minimal, because the tests target the code that uses it.
     #[derive(Default, Debug)]
     pub(crate) struct AtomicWaker(Mutex<Option<Waker>>);
 

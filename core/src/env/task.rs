@@ -5,8 +5,9 @@
 //! and a task belongs to the [`super::sim::Scope`] in which it was spawned.
 //!
 //! Always true:
-//! * a task goes on when its handle is dropped;
-//! * a task that panics does not end others. Whoever joins it gets the panic. If nobody does, a simulation fails.
+//! * a task keeps running when its handle is dropped;
+//! * a task that panics does not affect others. Joining it returns the panic. In a simulation, an
+//!   unjoined panic fails the run.
 
 use std::any::Any;
 use std::future::Future;
@@ -40,7 +41,7 @@ enum Kind<T> {
 }
 
 impl<T> JoinHandle<T> {
-    /// Drops the task where it waits next; in a simulation at once.
+    /// Drops the task at its next await point, or immediately in a simulation.
     pub fn abort(&self) {
         match &self.0 {
             Kind::Tokio(handle) => handle.abort(),
@@ -122,7 +123,7 @@ where
         .name(name.to_owned())
         .spawn(move || run_on_thread(runtime, future));
     if let Err(error) = started {
-        // The future was dropped with the closure, so whoever joins gets `Cancelled`.
+        // The future was dropped with the closure, so joining returns `Cancelled`.
         tracing::error!(thread = name, %error, "could not start a thread");
     }
     JoinHandle(Kind::Thread(receiver, abort))
@@ -133,7 +134,7 @@ fn run_on_thread<F: Future<Output = ()>>(
     future: Abortable<F>,
 ) {
     let _context = runtime.as_ref().map(tokio::runtime::Handle::enter);
-    // If it was aborted, the sender was dropped, and whoever joins gets `Cancelled`.
+    // If it was aborted, the sender was dropped, so joining returns `Cancelled`.
     let _ = futures::executor::block_on(future);
 }
 
@@ -147,7 +148,7 @@ where
     JoinHandle(Kind::Sim(receiver, task))
 }
 
-/// Runs a future and sends its output or panic. There is no receiver any more if the handle was dropped.
+/// Runs a future and sends its output or panic. The receiver is gone if the handle was dropped.
 async fn report<F: Future>(future: F, to: oneshot::Sender<Result<F::Output, JoinError>>) {
     let result = AssertUnwindSafe(future).catch_unwind().await;
     let result = result.map_err(|payload| {
@@ -158,10 +159,11 @@ async fn report<F: Future>(future: F, to: oneshot::Sender<Result<F::Output, Join
     let _ = to.send(result);
 }
 
-/// Runs `work`, which may block, without delaying other tasks. In a simulation, and outside any runtime, it runs in
-/// place.
+/// Runs `work`, which may block, without delaying other tasks. In a simulation, and outside any
+/// runtime, it runs inline.
 ///
-/// A panic of `work` continues in the caller. Dropping the future does not stop work that has begun.
+/// A panic in `work` propagates to the caller. Dropping the future does not stop work that has
+/// started.
 pub async fn blocking<T, W>(work: W) -> T
 where
     W: FnOnce() -> T + Send + 'static,
@@ -225,7 +227,7 @@ mod tests {
 
     /// The log's writer needs all of this: it blocks on the disk, sleeps, and is joined when the node stops.
     #[test]
-    fn a_thread_has_its_name_its_timers_and_can_be_joined() {
+    fn thread_has_a_name_and_timers_and_can_be_joined() {
         EnvRuntime::run(async {
             let handle = spawn_thread("log-writer", async {
                 let before = clock::now();
@@ -244,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_joins_a_thread_gets_its_panic() {
+    fn joining_a_thread_returns_its_panic() {
         EnvRuntime::run(async {
             let handle = spawn_thread("falls", async { panic!("as planned") });
             let joined: Result<(), JoinError> = handle.await;
@@ -278,13 +280,13 @@ mod tests {
         assert_eq!(
             futures::executor::block_on(blocking(|| 8)),
             8,
-            "in place where there is no runtime"
+            "runs inline without a runtime"
         );
     }
 
     /// A thread can still finish when the tokio runtime in which it was started has ended.
     #[test]
-    fn a_thread_outlives_the_runtime_it_was_started_from() {
+    fn thread_outlives_the_runtime_that_started_it() {
         let (go, gone) = oneshot::channel::<()>();
         let (handle,) = EnvRuntime::run(async move {
             (spawn_thread("outlives", async move { gone.await.is_ok() }),)

@@ -1,13 +1,16 @@
-//! When a group's rows are written to a checkpoint, and how much log is purged then.
+//! Decides when a group's rows are checkpointed and how much of the log is then purged.
 //!
-//! Checkpoints bound three things: memory (the overlays of all groups together), the replay after a crash (entries since the
-//! last checkpoint, and blob bytes since the last checkpoint of the places), and disk (an idle group must not keep old segments for ever).
+//! Checkpoints bound three things: memory (the memtables of all groups), replay after a crash
+//! (entries since the last checkpoint, and blob bytes since the last checkpoint of the location
+//! index), and disk space (an idle group must not pin old segments forever).
 //!
 //! Always true:
-//! * while openraft runs, a checkpoint is made through its snapshot trigger only. Otherwise openraft would know of another
-//!   checkpoint than there is;
-//! * the log is purged only up to the newest durable checkpoint. Some of it is kept for members that lag, unless space is short;
-//! * commands wait when the overlays reach twice their budget, so that memory stays bounded on a slow disk.
+//! * while openraft is running, checkpoints are taken only through its snapshot trigger. Otherwise
+//!   openraft's idea of the current checkpoint would be wrong;
+//! * the log is purged only up to the newest durable checkpoint. Part of it is kept for lagging
+//!   replicas, unless space is low;
+//! * commands wait when the memtables reach twice their budget, so that memory stays bounded on a
+//!   slow disk.
 //!
 //! Elsewhere: how a checkpoint is written (`replica::checkpoints`, `engine`).
 
@@ -29,32 +32,34 @@ use crate::replica::CheckpointLimits;
 use crate::store::Store;
 use crate::types::KvError;
 
-/// An idle group gets a new checkpoint when other groups have written so many times `log_bytes` since its last one. Without it
-/// the group's few entries would keep old segments.
+/// An idle group is checkpointed when other groups have written this many times `log_bytes` since
+/// its last checkpoint. Otherwise its few entries would pin old segments.
 const MAX_PINNED_FACTOR: u64 = 4;
-/// The places get a checkpoint when so many times `log_bytes` were written to the blob stream since their last one.
+/// The location index is checkpointed when this many times `log_bytes` has been written to the blob
+/// stream since its last checkpoint.
 const BLOB_BYTES_FACTOR: u64 = 4;
-/// After such a checkpoint has failed.
+/// Delay after a failed checkpoint of the location index.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Between two looks at the overlays, while a command waits.
+/// How often a waiting command checks the memtable size.
 const PRESSURE_INTERVAL: Duration = Duration::from_millis(5);
-/// After a round that left the overlays over their budget: the disk may refuse to take them.
+/// Delay after a round that left the memtables over budget, since writes to the disk may be
+/// failing.
 const STILL_OVER_DELAY: Duration = Duration::from_millis(100);
-/// openraft hears of a checkpoint a little after it is durable.
+/// openraft learns of a checkpoint shortly after it is durable.
 const PURGE_ATTEMPTS: usize = 100;
 const PURGE_INTERVAL: Duration = Duration::from_millis(2);
-/// How long a leader that is short of space delays a purge for other members.
+/// How long a leader that is low on space delays a purge so that other replicas can catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What delays the writes of all groups of a node: commands wait while too many rows wait for a checkpoint, and uploads at times
-/// for other nodes.
+/// Backpressure on the writes of all groups of a node: commands wait while too many rows await a
+/// checkpoint, and uploads sometimes wait for other nodes.
 pub(crate) struct Pressure {
     budget: Arc<OverlayBudget>,
     pub laggards: Laggards,
     pauses: AtomicUsize,
 }
 
-/// New commands of this node wait while it lives.
+/// New commands on this node wait until this is dropped.
 pub(crate) struct Pause(Arc<Pressure>);
 
 impl Drop for Pause {
@@ -86,7 +91,7 @@ impl Pressure {
     }
 }
 
-/// Makes checkpoints when they are due, for all groups of a node.
+/// Takes checkpoints when they are due, for all groups of a node.
 pub(crate) struct Checkpoints {
     pub registry: Arc<Registry>,
     pub store: Arc<Store>,
@@ -176,12 +181,13 @@ fn unavailable(error: RaftError) -> KvError {
     KvError::Unavailable(error.to_string())
 }
 
-/// Makes a checkpoint of a group and purges its log.
+/// Checkpoints a group and purges its log.
 pub(crate) async fn make(group: &Group) -> Result<(), KvError> {
     let replica = &group.replica;
     let appended = group.log.appended_bytes(group.id);
     let Some(raft) = group.raft() else {
-        // Damage made it read-only. Its rows may be written, its log stays as it is for `minikv recover`.
+        // Damage made the group read-only. Its rows may be written, but its log is left unchanged
+        // for `minikv recover`.
         let written = replica.begin_checkpoint().await;
         replica.checkpoint_ended(written.clone());
         return written.map(drop).map_err(crate::engine::unreadable);
@@ -190,7 +196,8 @@ pub(crate) async fn make(group: &Group) -> Result<(), KvError> {
         let from = replica.applied();
         let (begun, ended) = replica.checkpoints();
         loop {
-            // Repeated, because openraft ignores it while it has not heard of the end of the last checkpoint.
+            // Repeat the trigger, because openraft ignores it until it has learned that the
+            // previous checkpoint ended.
             if replica.checkpoints().0 == begun {
                 raft.checkpoint().await.map_err(unavailable)?;
             }
@@ -202,14 +209,15 @@ pub(crate) async fn make(group: &Group) -> Result<(), KvError> {
             return Err(KvError::Unavailable(why));
         }
         if replica.checkpoint_index() < from {
-            // It had begun before this call and lacks the newest entries. The next one has them.
+            // That checkpoint started before this call and lacks the newest entries. The next one
+            // includes them.
             return Box::pin(make(group)).await;
         }
         replica.remember_checkpoint(appended);
     }
     let upto = match raft.status().others {
         0 => Some(replica.checkpoint_index()),
-        // The log that is kept for members that lag may be all that compaction can reclaim.
+        // The log kept for lagging replicas may be all that compaction can reclaim.
         _ if group.log.room().is_low() && !is_kept_for_snapshot(group) => {
             let upto = replica.checkpoint_index();
             wait_for_members(group, &raft, upto).await;
@@ -228,13 +236,15 @@ pub(crate) async fn make(group: &Group) -> Result<(), KvError> {
     }
 }
 
-/// Whether a member is receiving a snapshot and will need the log behind it, and the disk can still afford that.
+/// Whether a replica is receiving a snapshot and will need the log after it, and the disk still has
+/// space for that.
 fn is_kept_for_snapshot(group: &Group) -> bool {
     let kept = group.replica.outgoing_snapshots.keeps_log_from();
     kept.is_some() && group.log.room().above_soft_mark()
 }
 
-/// Gives the other members a moment to receive the entries up to `index`. After the purge they would need a snapshot.
+/// Waits briefly for the other replicas to receive the entries up to `index`. After the purge they
+/// would need a snapshot.
 async fn wait_for_members(group: &Group, raft: &RaftHandle, index: u64) {
     let purged = group.log.log_state(group.id).purged;
     if purged.map_or(0, |at| at.index) >= index {
@@ -246,41 +256,42 @@ async fn wait_for_members(group: &Group, raft: &RaftHandle, index: u64) {
     }
 }
 
-/// Purges the log up to entry `index`, which is damaged there. A checkpoint covers it, and members that lag get a snapshot.
+/// Purges the log up to the damaged entry `index`. A checkpoint covers it, and lagging replicas get
+/// a snapshot.
 pub(crate) async fn purge_damaged(group: &Group, index: u64) -> Result<(), KvError> {
     let applied = group.replica.mark().at.map(|at| at.index);
     if applied < Some(index) {
-        let why = format!("entry {index} is not applied yet, only {applied:?} is");
+        let why = format!("entry {index} is not applied yet (last applied: {applied:?})");
         return Err(KvError::Unavailable(why));
     }
     make(group).await?;
     match group.raft() {
         Some(raft) if group.replica.checkpoint_index() >= index => purge(group, &raft, index).await,
-        _ => Err(KvError::Unavailable("the group does not run".to_owned())),
+        _ => Err(KvError::Unavailable("the group is not running".to_owned())),
     }
 }
 
-/// As `purge_damaged`, while the group does not run on this node.
+/// Like `purge_damaged`, for a group that is not running on this node.
 pub(crate) async fn purge_damaged_while_stopped(group: &Group, index: u64) -> Result<(), KvError> {
     let replica = &group.replica;
     if replica.mark().at.is_none() {
-        return Err(KvError::Unavailable("nothing is applied yet".to_owned()));
+        return Err(KvError::Unavailable("no entry has been applied yet".to_owned()));
     }
     let written = replica.begin_checkpoint().await;
     replica.checkpoint_ended(written.clone());
     written.map_err(crate::engine::unreadable)?;
     let upto = group.log.entry_id(group.id, index);
     let Some(upto) = upto.filter(|_| replica.checkpoint_index() >= index) else {
-        let why = format!("the checkpoint does not reach entry {index}");
+        let why = format!("the checkpoint does not cover entry {index}");
         return Err(KvError::Unavailable(why));
     };
-    // No wait: if they are there again after a crash, they are purged again.
+    // No need to wait: if the entries reappear after a crash, they are purged again.
     let purged = group.log.purge(group.id, upto, Box::new(drop));
     purged.map_err(|error| KvError::Unavailable(error.to_string()))
 }
 
-/// Purges the log and waits until it is done, because the caller may need the room. openraft purges no further than the newest
-/// checkpoint that it has heard of, so this waits for that, too.
+/// Purges the log and waits for completion, because the caller may need the space. openraft purges
+/// no further than the newest checkpoint that it knows of, so this waits for that too.
 async fn purge(group: &Group, raft: &RaftHandle, upto: u64) -> Result<(), KvError> {
     for _ in 0..PURGE_ATTEMPTS {
         let purged = group.log.log_state(group.id).purged;
@@ -295,7 +306,8 @@ async fn purge(group: &Group, raft: &RaftHandle, upto: u64) -> Result<(), KvErro
     Ok(())
 }
 
-/// Up to where the log may be purged while other members may lag: the newest checkpoint with `keep_bytes` of log behind it.
+/// How far the log may be purged while other replicas may be lagging: to the newest checkpoint that
+/// has `keep_bytes` of log after it.
 fn keep_for_others(group: &Group) -> Option<u64> {
     let appended = group.log.appended_bytes(group.id);
     let before = appended.checked_sub(group.replica.limits().keep_bytes)?;

@@ -1,17 +1,21 @@
-//! The clocks of the other nodes, and whether this one's is wrong.
+//! Tracks the clocks of the other nodes to detect whether this node's clock is wrong.
 //!
 //! ```text
-//!   node 2 said 12:00:03 ── 5 s ago, by this node's monotonic clock ──> its clock shows 12:00:08 now, and this one 13:00:08
+//!   node 2 reported 12:00:03 ── 5 s ago, by this node's monotonic clock ──> its clock shows 12:00:08 now, and this one 13:00:08
 //!   node 3 agrees with it ──> two of three: this clock is an hour ahead
 //! ```
-//! Entries carry their leader's time. If it is ahead, object locks open early, and lifecycle rules delete what is not due. So a node
-//! whose clock is more than a minute off goes by the clocks of the majority, expires nothing, and lets others lead.
+//! Entries carry their leader's time. If it is ahead, object locks expire early and lifecycle rules
+//! delete objects that are not due. So a node whose clock is off by more than a minute uses the
+//! majority's time, expires nothing, and lets other nodes lead.
 //!
 //! Always true:
-//! * a clock is wrong only if a majority of the nodes agree with each other and not with it. So a majority is never wrong;
-//! * a jump of this node's clock is noticed at once, before anything uses the time: the others' are remembered by the monotonic clock.
+//! * a clock is wrong only if a majority of the nodes agree with each other and not with it, so a
+//!   majority is never wrong;
+//! * a jump of this node's clock is detected immediately, before anything uses the time, because
+//!   the other clocks are tracked against the monotonic clock.
 //!
-//! Elsewhere: who asks the others (`node::cluster::follow_directory`), leaderships (`leader::leadership_transfer`).
+//! Elsewhere: polling the other nodes (`node::cluster::follow_directory`), leadership
+//! (`leader::leadership_transfer`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,11 +26,12 @@ use super::cluster_cache::ClusterCache;
 use crate::env::clock::{self, Instant};
 use crate::ids::NodeId;
 
-/// Clocks agree if they differ by so much at most.
+/// Clocks agree if they differ by at most this much.
 const TOLERANCE_MS: i64 = 60_000;
 
-/// Milliseconds by which a clock is ahead of those of the majority, if it is wrong. `others`: milliseconds by which other clocks are
-/// ahead of it. `nodes`: the number of those that can be a majority.
+/// If a clock is wrong, returns how many milliseconds it is ahead of the majority. `others` holds
+/// how many milliseconds the other clocks are ahead of it. `nodes` is the number of nodes that
+/// count toward a majority.
 fn error(mut others: Vec<i64>, nodes: usize) -> Option<i64> {
     let majority = nodes / 2 + 1;
     others.sort_unstable();
@@ -39,16 +44,16 @@ fn error(mut others: Vec<i64>, nodes: usize) -> Option<i64> {
     Some(agreeing[majority / 2].saturating_neg())
 }
 
-/// What a clock showed.
+/// One reading of a node's clock.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     wall_ms: u64,
-    /// When that was, by this node's monotonic clock.
+    /// When it was taken, on this node's monotonic clock.
     at: Instant,
 }
 
 impl Reading {
-    /// By how much it is ahead of a clock that shows `now_ms` now.
+    /// How far it is ahead of a clock that currently shows `now_ms`.
     fn ahead_of(&self, now_ms: u64) -> i64 {
         let shows = self
             .wall_ms
@@ -63,14 +68,15 @@ impl Reading {
 pub(super) struct Clocks(RwLock<BTreeMap<NodeId, Reading>>);
 
 impl ClusterCache {
-    /// Another node has said what its clock shows. `asked`: when it was asked.
+    /// Records the time that another node reported. `asked` is when the request was sent.
     pub(crate) fn note_clock(&self, node: NodeId, wall_ms: u64, asked: Instant) {
         let at = asked + asked.elapsed() / 2;
         let mut known = self.clocks.0.write();
         known.insert(node, Reading { wall_ms, at });
     }
 
-    /// By how much the clocks of the cluster's other nodes are ahead of one that shows `now_ms`, and the number of nodes.
+    /// How far the other nodes' clocks are ahead of one that shows `now_ms`, and the number of
+    /// nodes.
     fn other_clocks(&self, now_ms: u64) -> (BTreeMap<NodeId, i64>, usize) {
         let nodes: BTreeSet<NodeId> = self.with(|known| known.present().collect());
         let known = self.clocks.0.read();
@@ -79,10 +85,11 @@ impl ClusterCache {
         (ahead.collect(), nodes.len())
     }
 
-    /// Milliseconds by which `now_ms` is ahead of the majority's clocks, if this node's clock is wrong. `now_ms`: what it shows.
+    /// If this node's clock, which shows `now_ms`, is wrong, returns how many milliseconds it is
+    /// ahead of the majority.
     pub(crate) fn clock_error(&self, now_ms: u64) -> Option<i64> {
         let is_near = |reading: &Reading| reading.ahead_of(now_ms).abs() <= TOLERANCE_MS;
-        // The usual case, in which nothing is allocated: every entry asks.
+        // The common case must not allocate, because this is called for every entry.
         if self.clocks.0.read().values().all(is_near) {
             return None;
         }
@@ -111,7 +118,8 @@ impl ClusterCache {
         clocks.iter().filter_map(error_of).collect()
     }
 
-    /// As `clock_error`, of a machine that is no node yet. `ahead`: milliseconds by which its clock is ahead of this node's.
+    /// Like `clock_error`, for a machine that has not joined yet. `ahead` is how many milliseconds
+    /// its clock is ahead of this node's.
     pub(crate) fn clock_error_of_stranger(&self, this: NodeId, ahead: i64) -> Option<i64> {
         let (mut clocks, nodes) = self.other_clocks(clock::wall_ms());
         clocks.insert(this, 0);
@@ -139,32 +147,32 @@ mod tests {
     const HOUR: i64 = 3_600_000;
 
     #[test]
-    fn a_clock_is_wrong_when_a_majority_agrees_on_another_time() {
+    fn clock_is_wrong_when_a_majority_agrees_on_another_time() {
         assert_eq!(error(vec![HOUR, HOUR + 2_000], 3), Some(-HOUR - 2_000));
         assert_eq!(error(vec![-HOUR, -HOUR], 3), Some(HOUR));
         assert_eq!(error(vec![30_000, 59_000], 3), None);
         assert_eq!(
             error(vec![HOUR, 0], 3),
             None,
-            "it is the other one's that is wrong"
+            "the other node's clock is the wrong one"
         );
-        assert_eq!(error(vec![HOUR], 3), None, "nobody knows who is right");
-        assert_eq!(error(vec![HOUR], 2), None, "nobody knows who is right");
-        assert_eq!(error(vec![HOUR, -HOUR], 3), None, "nobody agrees");
+        assert_eq!(error(vec![HOUR], 3), None, "no majority for either time");
+        assert_eq!(error(vec![HOUR], 2), None, "no majority for either time");
+        assert_eq!(error(vec![HOUR, -HOUR], 3), None, "no two clocks agree");
         assert_eq!(error(vec![HOUR, HOUR, 0, 0], 5), None);
         assert_eq!(error(vec![HOUR, HOUR, HOUR, 0], 5), Some(-HOUR));
         assert_eq!(
             error(vec![-HOUR], 1),
             Some(HOUR),
-            "a new machine, and a node that is alone"
+            "a joining machine and a single node"
         );
         assert_eq!(error(vec![i64::MIN, i64::MAX], 3), None);
     }
 
     proptest! {
-        /// Otherwise nobody would be left to lead.
+        /// Otherwise no node would be left to lead.
         #[test]
-        fn a_majority_of_the_clocks_is_never_wrong(clocks in prop::collection::vec(-4..4i64, 1..8)) {
+        fn majority_of_clocks_is_never_wrong(clocks in prop::collection::vec(-4..4i64, 1..8)) {
             let wrong = |at: &usize| {
                 let others = clocks.iter().enumerate().filter(|(other, _)| other != at);
                 let others = others.map(|(_, other)| (other - clocks[*at]) * 40_000);

@@ -1,11 +1,13 @@
-//! A node's copy of the directory's rows about the cluster: its nodes, and the nodes on which each group should lie.
+//! A node's cache of the directory's cluster rows: the nodes, and the nodes on which each group
+//! should be placed.
 //!
-//! The copy lags behind group 0, and may come from any node: each passes on what it knows. So nothing is decided by it alone. A
-//! leader that changes its group's members reads the group's own rows (`leader::membership_driver`), and a node that drops its
-//! copy of a group asks the members first (`node::cluster::hosting`).
+//! The cache lags behind group 0 and may be updated from any node, since each passes on what it
+//! knows. So no decision relies on it alone. A leader that changes its group's members reads the
+//! group's own rows (`leader::membership_driver`), and a node that drops its replica of a group
+//! checks with the members first (`node::cluster::hosting`).
 //!
-//! Always true: what is known of a node or a group is replaced only by something newer, by revision or epoch, and the cluster version
-//! only rises.
+//! Always true: the information about a node or a group is replaced only by a newer revision or
+//! epoch, and the cluster version only increases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -27,18 +29,18 @@ use crate::state::replicas::Replicas;
 pub(crate) struct ClusterState {
     pub nodes: BTreeMap<u64, row::Node>,
     pub placements: BTreeMap<GroupId, row::Placement>,
-    /// 0: not known yet.
+    /// 0 if not known yet.
     pub data_groups: u16,
     pub replicas: Replicas,
 }
 
-/// See the head of this file.
+/// The cached cluster state. See the module documentation.
 #[derive(Default)]
 pub(crate) struct ClusterCache {
     known: RwLock<ClusterState>,
-    /// The cluster version. 0: not known, so it counts as the first.
+    /// The cluster version. 0 means unknown, which counts as the first version.
     version: AtomicU32,
-    /// The newest version that something here would have used.
+    /// The newest version that an operation on this node would have used.
     wanted: AtomicU32,
     wanted_more: Notify,
     pub(super) clocks: Clocks,
@@ -76,7 +78,7 @@ impl ClusterState {
             data_groups: u32::from(self.data_groups),
             replicas: self.replicas.wanted as u32,
             replicas_revision: self.replicas.revision,
-            // The cache adds them.
+            // The cache fills these in.
             version: 0,
             now_ms: 0,
         }
@@ -114,7 +116,7 @@ impl ClusterState {
         node.is_some_and(|node| node_state(node) == NodeState::Gone)
     }
 
-    /// The nodes on which a group should lie. `None`: not known.
+    /// The nodes on which a group should be placed, if known.
     pub(crate) fn wanted(&self, group: GroupId) -> Option<BTreeSet<u64>> {
         let placement = self.placements.get(&group)?;
         Some(placement.nodes.iter().copied().collect())
@@ -155,7 +157,7 @@ impl ClusterState {
 }
 
 impl ClusterCache {
-    /// Takes what is newer. Returns whether anything was.
+    /// Merges in anything newer. Returns whether there was any.
     pub(crate) fn learn(&self, heard: ClusterState) -> bool {
         {
             let known = self.known.read();
@@ -174,7 +176,8 @@ impl ClusterCache {
         self.known.read().clone()
     }
 
-    /// The cluster version, as far as this node knows. It may be higher by now, and is never lower.
+    /// The cluster version, as far as this node knows. The actual version may be higher, but is
+    /// never lower.
     pub(crate) fn version(&self) -> ClusterVersion {
         ClusterVersion(self.version.load(Ordering::Acquire)).max(ClusterVersion::FIRST)
     }
@@ -183,8 +186,9 @@ impl ClusterCache {
         self.version.fetch_max(heard.0, Ordering::AcqRel);
     }
 
-    /// Whether entries may have what came with this version. If not, use what the present version has, or refuse. A node that is alone
-    /// raises the version then, so that it may soon.
+    /// Whether entries may use the features of this version. If not, fall back to the current
+    /// version or reject the request. A single node then raises the version, so the features become
+    /// available shortly.
     pub(crate) fn may_write(&self, version: ClusterVersion) -> bool {
         if version <= self.version() {
             return true;
@@ -195,22 +199,23 @@ impl ClusterCache {
         false
     }
 
-    /// Whoever looks after the version may have been too busy with the start when `may_write` refused.
+    /// Wakes the task that raises the version again. It may have been busy with startup when
+    /// `may_write` returned false.
     pub(crate) fn want_again(&self) {
         self.wanted_more.notify_one();
     }
 
-    /// The newest version that `may_write` refused.
+    /// The newest version for which `may_write` returned false.
     pub(crate) fn wanted_version(&self) -> ClusterVersion {
         ClusterVersion(self.wanted.load(Ordering::Acquire))
     }
 
-    /// Resolves when that rises. For one waiting task.
+    /// Resolves when `wanted_version` increases. Supports one waiting task.
     pub(crate) async fn wants_more(&self) {
         self.wanted_more.notified().await;
     }
 
-    /// What this node tells of the directory.
+    /// The directory state that this node reports to peers.
     pub(crate) fn to_wire(&self) -> peer::DirectoryIs {
         peer::DirectoryIs {
             version: self.version().0,
@@ -219,7 +224,7 @@ impl ClusterCache {
         }
     }
 
-    /// Reads it without a copy.
+    /// Reads the state without copying it.
     pub(crate) fn with<T>(&self, look: impl FnOnce(&ClusterState) -> T) -> T {
         look(&self.known.read())
     }
@@ -253,7 +258,7 @@ mod tests {
 
     /// Messages about the cluster arrive late and in any order.
     #[test]
-    fn what_is_known_of_the_cluster_only_moves_forward() {
+    fn stale_cluster_state_is_ignored() {
         let cluster_cache = ClusterCache::default();
         assert!(cluster_cache.learn(heard(2, NodeState::Active, 5, &[1, 2, 4])));
         assert!(!cluster_cache.learn(heard(1, NodeState::Joining, 4, &[1, 2, 3])));

@@ -1,4 +1,4 @@
-//! Encoding a command as the bytes of an entry.
+//! Encodes a command as the bytes of an entry.
 
 use bytes::{Bytes, BytesMut};
 use minikv_proto::entry as wire;
@@ -10,13 +10,13 @@ use crate::state::entry::{Body, Entry, NotTaken, with_time};
 use crate::types::content::Malformed;
 use crate::types::{KvError, Refusal};
 
-/// Votes share the stream with entries, and must not wait for longer ones.
+/// Votes share the stream with entries and must not wait behind larger ones.
 const MAX_ENTRY_BYTES: usize = 1 << 20;
-/// For the entry's length, its time, and its place in a session.
+/// Bytes reserved for the entry's length, its time, and its session and sequence number.
 const ROOM_FOR_COMMAND: usize = 64;
 
-/// What to propose for an entry that another node encoded: as it came, but with this time. Also the cluster version that it
-/// needs.
+/// The command to propose for an entry that another node encoded, unchanged except for the time.
+/// Also returns the cluster version that it needs.
 pub(crate) fn of_peer(entry: &Bytes, now_ms: u64) -> Result<(Command, ClusterVersion), NotTaken> {
     if entry.len() > MAX_ENTRY_BYTES {
         return Err(Malformed("length of an entry").into());
@@ -58,12 +58,12 @@ impl<'a> Proposal<'a> {
         body.map_or(ClusterVersion::FIRST, needed_by)
     }
 
-    /// Bytes of log that it takes, about.
+    /// The approximate number of bytes that it takes in the log.
     pub(crate) fn len(&self) -> usize {
         self.entry.encoded_len() + self.payload.len() + 128
     }
 
-    /// The bytes to propose, with the time and a place in a session, or none.
+    /// The bytes to propose, with the time and, optionally, a session and sequence number.
     pub(crate) fn stamp(&mut self, now_ms: u64, command: Option<wire::Command>) -> Command {
         self.entry.now_ms = now_ms;
         self.entry.command = command;
@@ -77,7 +77,7 @@ impl<'a> Proposal<'a> {
         assert_eq!(
             bytes.len(),
             room,
-            "an entry was encoded to another length than it said"
+            "the encoded length of an entry differs from its computed length"
         );
         Command {
             bytes: Bytes::from(bytes),

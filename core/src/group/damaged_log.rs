@@ -1,11 +1,13 @@
-//! What a member may still do when its log is damaged.
+//! What a replica may still do when its log is damaged.
 //!
 //! Always true:
-//! * a member that has lost its vote, its newest entries, or an entry that it has not applied neither votes nor campaigns. It
-//!   could vote twice in a term, or acknowledge other entries than before;
+//! * a replica that has lost its vote, its newest entries, or an entry that it has not applied
+//!   neither votes nor campaigns. It could otherwise vote twice in a term, or acknowledge different
+//!   entries than before;
 //! * it applies the entries before the damage, and can read those.
 //!
-//! Elsewhere: repair from the other members (`repair::member`), or by an operator if there are none (`node::recover`).
+//! Elsewhere: repair from the other replicas (`repair::member`), or by an operator if there are no
+//! others (`node::recover`).
 
 use std::time::Duration;
 
@@ -18,17 +20,17 @@ use crate::replica::{EntryError, Round};
 /// Bytes of entries that are applied together.
 const READ_BYTES: usize = 1 << 20;
 
-/// For a group to replay its log and elect a leader when its node starts.
+/// How long a group may take to replay its log and elect a leader when its node starts.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Why this member must not vote or acknowledge entries. `None`: it may.
+/// Why this replica must not vote or acknowledge entries, or `None` if it may.
 pub(crate) fn reason_not_to_vote(group: &Group) -> Option<String> {
     crate::planted!("damaged-voter-votes" => return None);
     let hurt = group.log.group_damage(group.id);
     let what = if hurt.vote_lost {
         "its vote is lost".to_owned()
     } else if hurt.tail_lost {
-        "its newest entries are not certain".to_owned()
+        "its newest entries may be lost".to_owned()
     } else {
         let applied = group.replica.applied();
         let entry = hurt.entries.iter().find(|index| **index > applied)?;
@@ -37,7 +39,7 @@ pub(crate) fn reason_not_to_vote(group: &Group) -> Option<String> {
     Some(what)
 }
 
-/// Applies the entries before the first damaged one. An error: it could not apply all of them.
+/// Applies the entries before the first damaged one. Fails if any of them cannot be applied.
 pub(crate) async fn apply_undamaged_entries(group: &Group) -> Result<(), EntryError> {
     let replica = &group.replica;
     loop {
@@ -54,7 +56,7 @@ pub(crate) async fn apply_undamaged_entries(group: &Group) -> Result<(), EntryEr
         let mut round = Round::begin(replica);
         let applied = apply(&mut round, entries);
         let count = round.entries();
-        // Those before an entry that could not be applied are written.
+        // If an entry cannot be applied, the entries before it are still written.
         let finished = round.finish();
         if let Err(error) = applied.and(finished.map_err(EntryError::from)) {
             tracing::error!(group = %group.id, %error, "replay stopped");

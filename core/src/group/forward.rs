@@ -1,20 +1,21 @@
-//! Taking a command to the leader of its group, on whichever node it is.
+//! Forwards a command to the leader of its group, on whichever node that is.
 //!
 //! ```text
-//!   this node leads ─────> openraft ────────────────────────────> answer
-//!   another node leads ──> Propose (session, sequence) ─────────> answer
-//!                             └── no answer: the outcome is unknown. Sent again to the leader of then, under the same
-//!                                 session and sequence, it is done once
-//!   nobody leads ────────> wait, look again
+//!   this node leads ─────> openraft ────────────────────────────> result
+//!   another node leads ──> Propose (session, sequence) ─────────> result
+//!                             └── no response: the outcome is unknown. It is resent to the current leader with the same
+//!                                 session and sequence, so it is applied only once
+//!   no leader ───────────> wait and retry
 //! ```
 //! Always true:
-//! * a command that may have been proposed is sent again only under its own session and sequence. Commands without a session
-//!   are idempotent;
-//! * an entry has the time of the leader that proposes it (`clocks`), not of the node that received the request. All else stays as it
-//!   came;
-//! * a leader proposes nothing that it cannot read: a newer build may have written it. Every member would stop at a part of it;
+//! * a command that may have been proposed is resent only with its original session and sequence.
+//!   Commands without a session are idempotent;
+//! * an entry has the time of the leader that proposes it (`clocks`), not of the node that received
+//!   the request. Everything else is unchanged;
+//! * a leader proposes nothing that it cannot decode, such as a command from a newer build. Every
+//!   replica would halt on it;
 //! * nothing is proposed that needs a newer cluster version;
-//! * the leader decides whether its disk has room, before it proposes.
+//! * the leader checks that its disk has free space before it proposes.
 
 use std::time::Duration;
 
@@ -38,15 +39,16 @@ use crate::state::cluster_version::ClusterVersion;
 use crate::steps::{self, Step};
 use crate::types::{KvError, Refusal};
 
-/// For a leader to commit a command and apply it, with the slowest disks of a majority.
+/// How long a leader may take to commit and apply a command, allowing for the slowest disk of a
+/// majority.
 const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Between two attempts.
+/// Delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// How one attempt ended.
+/// The outcome of one attempt.
 enum Attempt {
     Answered(Answer),
-    /// It certainly was not proposed.
+    /// It was definitely not proposed.
     NotProposed(String),
     /// It may have been proposed.
     Unknown(String),
@@ -71,7 +73,8 @@ impl Group {
             let mut only_once = true;
             let mut asked = None;
             loop {
-                // This node may let go of its member meanwhile. Then the command goes on through the others.
+                // This node may drop its replica in the meantime. The command then continues
+                // through the other replicas.
                 let leader = self.leader_to_ask(peers, asked, began).await;
                 asked = leader;
                 let raft = self.raft().filter(|_| !self.is_remote());
@@ -83,7 +86,7 @@ impl Group {
                 let command =
                     crate::planted!("retry-without-session", place.filter(|_| only_once), place);
                 let attempt = match (leader, &raft) {
-                    (None, _) => Attempt::NotProposed("nobody leads".to_owned()),
+                    (None, _) => Attempt::NotProposed("no leader is known".to_owned()),
                     (Some(leader), Some(raft)) if leader == self.replica.node => {
                         match self.admit_on_leader(kind, proposal.len()).await {
                             Ok(_permit) => {
@@ -128,7 +131,7 @@ impl Group {
         let propose = ask::What::Propose(peer::Propose {
             entry,
             releasing: kind != WriteKind::Ordinary,
-            // The transport knows it.
+            // The transport fills this in.
             to_boot: 0,
         });
         let answer = peers.ask(leader, self.id, propose, LEADER_ANSWER_TIMEOUT);
@@ -161,11 +164,11 @@ impl Group {
             Some(Outcome::Refused(why)) => Attempt::NotProposed(why),
             Some(Outcome::Unknown(why)) => Attempt::Unknown(why),
             Some(Outcome::NoRoom(why)) => Attempt::NoRoom(why),
-            None => Attempt::Unknown("the leader's answer was not understood".to_owned()),
+            None => Attempt::Unknown("could not decode the leader's response".to_owned()),
         }
     }
 
-    /// The leader's side: proposes a command of another node.
+    /// On the leader: proposes a command forwarded by another node.
     pub(crate) async fn propose_for_peer(&self, asked: peer::Propose) -> peer::Proposed {
         use proposed::Outcome;
         let outcome = match self.propose_encoded(asked).await {
@@ -181,7 +184,7 @@ impl Group {
         }
     }
 
-    /// Whether this node, which leads, takes a command now.
+    /// Admission control on the leader: whether it accepts a command now.
     async fn admit_on_leader(&self, kind: WriteKind, bytes: usize) -> Result<Permit, Attempt> {
         let admitted = match self.may_propose().and_then(|()| self.check_room(kind)) {
             Ok(()) => self.admit_to_log(bytes).await,
@@ -196,7 +199,7 @@ impl Group {
     async fn propose_encoded(&self, asked: peer::Propose) -> Attempt {
         let raft = match self.raft() {
             Some(raft) if raft.leader() == Some(self.replica.node) => raft,
-            _ => return Attempt::NotProposed("does not lead".to_owned()),
+            _ => return Attempt::NotProposed("the node is not the leader".to_owned()),
         };
         let kind = match asked.releasing {
             true => WriteKind::Releasing,
@@ -211,7 +214,7 @@ impl Group {
             peers.is_none_or(|peers| peers.may_write(version))
         };
         match command::of_peer(&asked.entry, self.now_ms()) {
-            // This node may learn of a new version later than the one that asks.
+            // This node may learn of a new version later than the sender does.
             Ok((_, needs)) if !may_write(needs) => Attempt::NotProposed(too_new(needs)),
             Ok((command, _)) => propose(self.id, &raft, command).await,
             Err(error) => Attempt::NotProposed(format!("node {}: {error}", self.replica.node.0)),
@@ -219,11 +222,10 @@ impl Group {
     }
 }
 
-/// Says what the cluster lacks.
+/// The error message for a cluster version that is too low.
 pub(crate) fn too_new(needs: ClusterVersion) -> String {
     format!(
-        "it needs cluster version {needs}, which this cluster does not have yet: once all nodes run the newer minikv, `minikv cluster \
-         upgrade` raises it"
+        "this operation needs cluster version {needs}, which this cluster does not have yet: once all nodes run the newer minikv, raise it with `minikv cluster upgrade`"
     )
 }
 
@@ -231,7 +233,7 @@ fn is_refused(proposed: &peer::Proposed) -> bool {
     matches!(proposed.outcome, Some(proposed::Outcome::Refused(_)))
 }
 
-/// Proposes a command on this node, which leads.
+/// Proposes a command on this node, which is the leader.
 async fn propose(group: GroupId, raft: &RaftHandle, command: Command) -> Attempt {
     let committing = steps::begin(Step::Commit, Some(group));
     match clock::timeout(LEADER_ANSWER_TIMEOUT, raft.write(command)).await {
@@ -239,13 +241,13 @@ async fn propose(group: GroupId, raft: &RaftHandle, command: Command) -> Attempt
             committing.then(Step::Apply, answer.applied_from);
             match answer.answer {
                 Some(answer) => Attempt::Answered(answer),
-                None => Attempt::Unknown("no answer".to_owned()),
+                None => Attempt::Unknown("the command returned no result".to_owned()),
             }
         }
-        // Also of a command that was under way when this node stepped down.
-        Ok(Err(RaftError::NotLeader)) => Attempt::Unknown("led no more".to_owned()),
+        // This also covers a command that was in progress when this node stepped down.
+        Ok(Err(RaftError::NotLeader)) => Attempt::Unknown("the node lost leadership".to_owned()),
         Ok(Err(error)) => Attempt::Unknown(error.to_string()),
-        Err(_) => Attempt::Unknown("no majority in time".to_owned()),
+        Err(_) => Attempt::Unknown("timed out waiting for a majority".to_owned()),
     }
 }
 

@@ -1,22 +1,23 @@
-//! Installing a snapshot of the leader, on a member that lags.
+//! Installs the leader's snapshot on a lagging replica.
 //!
 //! ```text
-//!   Install ──> room? ──> fetch files and payloads, fsync ──> openraft installs: new rows and applied mark, at once ──> "done"
-//!                                                                └──> clean up: forget what the new rows do not name
+//!   Install ──> space? ─> fetch files and payloads, fsync ──> openraft installs: new rows and applied mark, at once ──> "done"
+//!                                                                └──> clean up: drop what the new rows do not reference
 //! ```
 //! Always true:
-//! * until the installation no row changes: reads use the old rows, and after a crash the next start removes the files.
-//!   After it everything that the rows name is durable here;
-//! * what can fail for lack of room, or because the leader is gone, happens before openraft is called: there an I/O error would
-//!   end the group on this node;
-//! * truncations of the log are durable before the installation. A log whose entry differs from the rows' at the same index
-//!   could not be opened again;
-//! * the group's directory under `incoming` exists from before the first byte until the clean-up is durable. A start that
-//!   finds it cleans up again;
-//! * a snapshot that openraft refuses, or does not need any more, is removed like one that was installed.
+//! * no row changes until the installation: reads use the old rows, and after a crash the next
+//!   start removes the files. After it, everything that the rows reference is durable on this node;
+//! * every step that can fail for lack of space, or because the leader is gone, happens before
+//!   openraft is called. Inside openraft, an I/O error would stop the group on this node;
+//! * log truncations are durable before the installation. A log whose entry differs from the rows'
+//!   at the same index could not be reopened;
+//! * the group's directory under `incoming` exists from before the first byte until the cleanup is
+//!   durable. A start that finds it repeats the cleanup;
+//! * a snapshot that openraft rejects or no longer needs is removed like one that was installed.
 //!
-//! Elsewhere: what is fetched (`replica::snapshot_receiver`), the leader's side (`replica::snapshot_sender`), the new rows
-//! (`engine::incoming`). Chunks that these name are fetched later, like those of a claim (`repair::copies`).
+//! Elsewhere: what is fetched (`replica::snapshot_receiver`), the leader's side
+//! (`replica::snapshot_sender`), the new rows (`engine::incoming`). The chunks they reference are
+//! fetched later, like those of a claim (`repair::copies`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,43 +40,44 @@ use crate::replica::snapshot_sender::SnapshotSource;
 use crate::replica::{Replica, SnapshotError};
 use crate::types::KvError;
 
-/// For one piece, or one batch of payloads.
+/// Timeout for one piece, or one batch of payloads.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Before a piece is asked for again.
+/// Delay before a piece is requested again.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// If the leader sends nothing for this long, the installation is given up.
+/// If the leader sends nothing for this long, the installation is aborted.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// For the snapshot's last entry to be applied, after openraft has answered.
+/// How long to wait for the snapshot's last entry to be applied after openraft has responded.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// After an installation: a reader that has just read an old row still finds its bytes.
+/// Delay before the cleanup, so that a reader that has just read an old row still finds its data.
 const CLEAN_UP_DELAY: Duration = Duration::from_secs(2);
-/// After a clean-up that could not read all rows or places.
+/// Delay after a cleanup that could not read all rows or locations.
 const CLEAN_UP_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Why a leader's snapshot was not installed. The leader offers one again, unless this member leaves.
+/// Why a leader's snapshot was not installed. The leader offers one again, unless this replica is
+/// leaving.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum InstallError {
-    /// This node removes its member.
-    #[error("the member leaves")]
+    /// This node is removing its replica.
+    #[error("the replica is leaving the group")]
     Leaving,
-    #[error("the group does not run here")]
+    #[error("the group is not running on this node")]
     NotRunning,
-    #[error("a checkpoint without a vote")]
+    #[error("the snapshot request contains no vote")]
     NoVote,
     /// A newer snapshot is installed instead.
-    #[error("overtaken")]
+    #[error("superseded by a newer snapshot")]
     Overtaken,
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
     #[error(transparent)]
     Raft(#[from] RaftError),
-    /// openraft took the snapshot, but did not apply it in time.
+    /// openraft accepted the snapshot but did not apply it in time.
     #[error(transparent)]
     NotApplied(#[from] KvError),
 }
 
 impl InstallError {
-    /// openraft has answered: it will not install this snapshot any more.
+    /// Whether openraft has responded and will no longer install this snapshot.
     fn is_final(&self) -> bool {
         matches!(
             self,
@@ -84,21 +86,21 @@ impl InstallError {
     }
 }
 
-/// Installations of one member of a group.
+/// The snapshot installations of one replica.
 #[derive(Default)]
 pub(crate) struct Installer {
     current: Mutex<Option<Installation>>,
-    /// Held by the user of the directory into which snapshots are received.
+    /// Held by the task that uses the directory into which snapshots are received.
     receiving: tokio::sync::Mutex<()>,
-    /// When the last installation was, if it is not cleaned up yet.
+    /// The time of the last installation, if it has not been cleaned up yet.
     to_clean_up: Mutex<Option<Instant>>,
-    /// The member leaves, and installs nothing any more.
+    /// The replica is leaving and installs no more snapshots.
     is_closed: AtomicBool,
 }
 
 impl Group {
-    /// Gives up an installation that is under way, and allows no other: the member leaves. Nobody uses the directory of
-    /// snapshots until the guard is dropped.
+    /// Aborts any installation in progress and prevents further ones, because the replica is
+    /// leaving. The snapshot directory stays locked until the guard is dropped.
     pub(crate) async fn stop_installing(&self) -> tokio::sync::MutexGuard<'_, ()> {
         let installer = &self.installer;
         installer.is_closed.store(true, Ordering::Release);
@@ -112,10 +114,11 @@ impl Group {
         installer.lock_directory().await
     }
 
-    /// Cleans up after an installation of an earlier run. If that fails now, it is tried again while the group runs.
+    /// Cleans up after an installation from before the restart. If that fails, it is retried while
+    /// the group runs.
     pub(crate) async fn clean_up_after_install(&self) {
         if let Err(error) = clean_up(&self.replica).await {
-            tracing::warn!(group = %self.id, %error, "an installed snapshot is not cleaned up yet");
+            tracing::warn!(group = %self.id, %error, "could not clean up after installing a snapshot; will retry");
             clean_up_later(&self.replica, self.installer.clone());
         }
     }
@@ -126,7 +129,7 @@ impl Installer {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// Keeps others from the directory into which snapshots are received.
+    /// Locks the directory into which snapshots are received.
     pub(crate) async fn lock_directory(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.receiving.lock().await
     }
@@ -148,7 +151,8 @@ enum Progress {
 }
 
 impl Group {
-    /// Begins to install a leader's snapshot, or answers how far that is. The leader repeats its message until it is done.
+    /// Starts installing a leader's snapshot, or reports the progress. The leader repeats its
+    /// message until it is done.
     pub(crate) fn install_for_peer(
         self: &Arc<Self>,
         from: NodeId,
@@ -160,7 +164,8 @@ impl Group {
         }
         let mut current = self.installer.current.lock();
         if let Some(known) = &*current {
-            // The same leader in another term offers another snapshot, even if the checkpoint is the same.
+            // An offer from the same leader in a different term counts as a different snapshot,
+            // even if the checkpoint is the same.
             let same =
                 (known.from, known.checkpoint, known.term) == (from, asked.checkpoint, vote.term);
             let mut progress = known.progress.lock();
@@ -169,7 +174,7 @@ impl Group {
                     let ended = ended.clone();
                     drop(progress);
                     if ended.is_err() {
-                        // The next message begins again.
+                        // The next message starts over.
                         *current = None;
                     }
                     return Ok(match ended {
@@ -208,20 +213,20 @@ impl Group {
             let error = ended.as_ref().err().cloned();
             let before = std::mem::replace(&mut *shared.lock(), Progress::Ended(ended));
             if let Some(error) = &error {
-                tracing::warn!(group = %group.id, %error, "a snapshot was not installed");
+                tracing::warn!(group = %group.id, %error, "could not install a snapshot");
             }
             if error.as_ref().is_none_or(InstallError::is_final) {
-                // The next snapshot does not wait for the clean-up.
+                // The next snapshot does not wait for the cleanup.
                 drop(alone);
                 return clean_up_later(&group.replica, installer);
             }
             match before {
-                // No row names anything of it: removing its files is enough.
+                // No row references any of it, so removing its files is enough.
                 Progress::Fetching | Progress::Ended(_)
                     if installer.to_clean_up.lock().is_none() =>
                 {
                     if let Err(error) = remove_received(&group.replica) {
-                        tracing::warn!(group = %group.id, %error, "its files stay for now");
+                        tracing::warn!(group = %group.id, %error, "could not remove the files of a received snapshot");
                     }
                 }
                 // openraft may have begun to install it, or an earlier one is not cleaned up: the directory must stay.
@@ -257,7 +262,7 @@ impl Group {
         };
         let received = receive(&self.replica, &source, &manifest).await?;
         {
-            // From here on nobody may empty the directory.
+            // From here on the directory must not be emptied.
             let mut progress = progress.lock();
             if !matches!(*progress, Progress::Fetching) {
                 return Err(InstallError::Overtaken);
@@ -266,15 +271,16 @@ impl Group {
         }
         let at = mark_of(&received).map_err(SnapshotError::from)?.at;
         let vote = raft.install(vote, received).await?;
-        // openraft ignores a snapshot whose entries it already knows as committed. They must be applied all the same, because
-        // the leader takes "done" for that.
+        // openraft ignores a snapshot whose entries it already knows to be committed. They must
+        // still be applied, because the leader interprets "done" that way.
         let index = at.map_or(0, |at| at.index);
         self.wait_until_applied(index, APPLY_TIMEOUT).await?;
         Ok(vote)
     }
 }
 
-/// Cleans up after an installation, in the background, until it succeeds. A later installation does it for both.
+/// Cleans up after an installation in the background, retrying until it succeeds. A later
+/// installation's cleanup covers both.
 pub(crate) fn clean_up_later(replica: &Arc<Replica>, installer: Arc<Installer>) {
     let replica = Arc::downgrade(replica);
     let installed = clock::now();
@@ -296,7 +302,7 @@ pub(crate) fn clean_up_later(replica: &Arc<Replica>, installer: Arc<Installer>) 
                     return;
                 }
                 Err(error) => {
-                    tracing::warn!(group = %replica.id, %error, "an installed snapshot is not cleaned up yet");
+                    tracing::warn!(group = %replica.id, %error, "could not clean up after installing a snapshot; will retry");
                 }
             }
             delay = CLEAN_UP_RETRY_DELAY;
@@ -313,7 +319,8 @@ pub(crate) struct LeaderCheckpoint {
 }
 
 impl LeaderCheckpoint {
-    /// Asks again until the leader answers, says that the checkpoint is gone, or `LEADER_TIMEOUT` is over.
+    /// Retries until the leader responds, reports that the checkpoint is gone, or `LEADER_TIMEOUT`
+    /// expires.
     async fn ask<T>(
         &self,
         what: ask::What,
@@ -330,7 +337,7 @@ impl LeaderCheckpoint {
                 }
                 Ok(answer) => match decode(answer) {
                     Some(answer) => return Ok(answer),
-                    None => SnapshotError::Unexpected("no answer to the question".to_owned()),
+                    None => SnapshotError::Unexpected("the response does not match the request".to_owned()),
                 },
                 Err(error) => error.into(),
             };

@@ -1,4 +1,4 @@
-//! Reads that share confirmation rounds, in many orders of their threads, with shuttle.
+//! Tests reads that share confirmation rounds under many thread interleavings, with shuttle.
 //!
 //! As in `log::interleaved`, the program is as small as possible. A failure prints a schedule that replays it.
 
@@ -12,7 +12,7 @@ use shuttle::thread;
 
 use super::read::Rounds;
 
-/// Random schedules, and as many that switch threads at few places.
+/// Number of random schedules, and of schedules with few context switches.
 const SCHEDULES: usize = 3_000;
 
 fn in_every_order(body: fn()) {
@@ -20,10 +20,10 @@ fn in_every_order(body: fn()) {
     shuttle::check_pct(body, SCHEDULES, 3);
 }
 
-/// A read gets an index at or above everything that was acknowledged before it arrived, whichever read began the round. It gets
-/// one even if other reads are given up.
+/// A read gets an index at or above everything acknowledged before it arrived, whichever read
+/// started the round, and even if other reads are canceled.
 #[test]
-fn a_read_gets_an_index_that_was_taken_after_it_arrived() {
+fn read_gets_an_index_taken_after_it_arrived() {
     in_every_order(|| {
         let rounds = Arc::new(Rounds::default());
         let acknowledged = Arc::new(AtomicU64::new(0));

@@ -1,11 +1,12 @@
-//! Telling leaders on other nodes which stages and chunks this node's requests use.
+//! Reports to leaders on other nodes which stages and chunks this node's requests are using.
 //!
-//! A leader keeps this in memory only (`leader_memory`). Without these messages it would abandon an upload that comes through
-//! another node, and release chunks that a download there still reads.
+//! A leader keeps this in memory only (`leader_memory`). Without these messages it would abandon an
+//! upload that comes through another node, and release chunks that a download there is still
+//! reading.
 //!
 //! Always true:
-//! * a leader is told several times within the time after which it forgets;
-//! * it is told by whoever lets go of its member, too: requests under way go on.
+//! * a leader receives several reports within the time after which it forgets one;
+//! * a node that drops its replica keeps reporting, because its requests in progress continue.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::env::clock;
 use crate::ids::{GroupId, NodeId, StageId};
 use crate::replica::peers::{PeerError, Peers};
 
-/// A leader believes a message for this many intervals.
+/// A leader treats a message as valid for this many intervals.
 const BELIEVED_INTERVALS: u32 = 3;
 /// Stages in one message.
 const BATCH: usize = 1000;
@@ -31,12 +32,12 @@ pub(crate) fn interval(abandon_after: Duration, release_after: Duration) -> Dura
     shortest.clamp(Duration::from_secs(1), Duration::from_secs(60))
 }
 
-/// Within this time a leader hears of every reader on another node.
+/// Within this time a leader learns of every reader on another node.
 pub(crate) fn heard_within(interval: Duration) -> Duration {
     interval + ANSWER_TIMEOUT
 }
 
-/// Tells all leaders on other nodes, in every interval. Runs until dropped.
+/// Reports to all leaders on other nodes once per interval. Runs until dropped.
 pub(crate) async fn run(groups: std::sync::Arc<Registry>, interval: Duration) {
     loop {
         let since = clock::now();
@@ -51,7 +52,7 @@ pub(crate) async fn run(groups: std::sync::Arc<Registry>, interval: Duration) {
     }
 }
 
-/// Tells the leader, whoever it is by now. A node that does not lead names it.
+/// Reports to the current leader. A node that is not the leader responds with the leader's ID.
 async fn tell(group: &Group, stages: Vec<StageId>, pins: Vec<StageId>, interval: Duration) {
     let (Some(peers), Some(others)) = (&group.peers, group.others()) else {
         return;
@@ -62,7 +63,7 @@ async fn tell(group: &Group, stages: Vec<StageId>, pins: Vec<StageId>, interval:
         false => group.raft().and_then(|raft| raft.leader()),
     };
     if known == Some(this) {
-        // The memory is this leader's own.
+        // This node is the leader and already has the information.
         return;
     }
     let mut next: VecDeque<NodeId> = known.into_iter().chain(others.nodes(group.id)).collect();
@@ -74,17 +75,17 @@ async fn tell(group: &Group, stages: Vec<StageId>, pins: Vec<StageId>, interval:
         let leader = tell_node(&**peers, node, group.id, (&stages, &pins), interval).await;
         match leader {
             Ok(leader) if leader == node || leader == this => return,
-            // It knows none.
+            // The node knows no leader.
             Ok(NodeId(0)) => {}
             Ok(leader) => next.push_front(leader),
             Err(error) => {
-                tracing::debug!(group = %group.id, %error, "a node was not told what is in use");
+                tracing::debug!(group = %group.id, %error, "could not report stages and chunks in use to a node");
             }
         }
     }
 }
 
-/// Returns the leader as this node knows it.
+/// Returns the leader according to `node`.
 async fn tell_node(
     peers: &dyn Peers,
     node: NodeId,
@@ -116,7 +117,7 @@ fn names(stages: Option<&[StageId]>) -> Vec<row::StageName> {
     stages.map(|stage| stage.to_row()).collect()
 }
 
-/// The leader's side: notes what another node uses.
+/// On the leader: records what another node is using.
 pub(crate) fn for_peer(group: &Group, told: peer::Touch) -> peer::Touched {
     let stages = |names: &[row::StageName]| -> Vec<StageId> {
         let stages = names.iter().map(|name| StageId::of_row(Some(name)));

@@ -1,16 +1,16 @@
-//! Members whose disks do not keep up with uploads.
+//! Tracks replicas whose disks cannot keep up with uploads.
 //!
-//! A body goes on when a majority has its frames. A member that lags is waited for a little, gets what fits, and fetches the rest
-//! later, by the list of missing copies. Only if that list grows and grows, uploads wait for the member, so that it can ever catch
-//! up.
+//! An upload continues once a majority has its frames. It waits briefly for a lagging replica,
+//! which receives what it can and fetches the rest later from the list of missing copies. Only if
+//! that list keeps growing do uploads wait for the replica, so that it can catch up.
 //!
 //! ```text
 //!   missing copies   12   40   90  150  230  ...  900 | 880  850 ... 11 | 20  50 ...
-//!                    |<--- never as few again: 10 min --->| uploads wait  | they do not
+//!                    |<--- above its minimum for 10 min ->| uploads wait  | they do not
 //! ```
-//! Always true: nobody waits for a member that answers nothing.
+//! Always true: uploads never wait for an unresponsive replica.
 //!
-//! Elsewhere: frames on their way (`chunk::window`), who fetches missing copies (`repair`).
+//! Elsewhere: frames in flight (`chunk::window`), fetching missing copies (`repair`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,22 +20,22 @@ use parking_lot::Mutex;
 use crate::env::clock::{self, Instant};
 use crate::ids::{GroupId, NodeId};
 
-/// A member that was late is not waited for again before this has passed.
+/// After a replica was late, uploads do not wait for it again for this long.
 const LATE_FOR: Duration = Duration::from_secs(10);
-/// A member that has answered within this time is alive.
+/// A replica that has responded within this time is alive.
 const ALIVE_FOR: Duration = Duration::from_secs(10);
-/// The list of missing copies may grow for so long before uploads wait.
+/// The list of missing copies may grow for this long before uploads wait.
 const MAY_GROW_FOR: Duration = Duration::from_secs(600);
-/// Between two looks at the list.
+/// How often the list is checked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long an upload waits for a member that has less than the majority.
+/// How long an upload waits for a replica that is behind the majority.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Patience {
     Usual,
-    /// It was late a moment ago.
+    /// It was late recently.
     Little,
-    /// Until it has what was sent.
+    /// Until it has stored everything that was sent.
     UntilStored,
 }
 
@@ -49,11 +49,13 @@ struct Member {
 struct Known {
     members: BTreeMap<NodeId, Member>,
     looked_at: BTreeMap<GroupId, Instant>,
-    /// The fewest copies that a member of a group has lacked since it began to lack some, and when that was.
+    /// The lowest number of missing copies that a replica has had since it first had any, and when
+    /// that was.
     fewest_missing: BTreeMap<(GroupId, NodeId), (u64, Instant)>,
 }
 
-/// What this node's uploads know of other nodes, whatever their groups: they share the disks.
+/// The lag of other nodes as seen by this node's uploads. Tracked per node, because a node's groups
+/// share its disks.
 #[derive(Default)]
 pub(crate) struct Laggards(Mutex<Known>);
 
@@ -78,17 +80,17 @@ impl Laggards {
         }
     }
 
-    /// An upload has waited for this node in vain.
+    /// Records that an upload timed out waiting for this node.
     pub(crate) fn note_late(&self, node: NodeId) {
         let mut known = self.0.lock();
         let member = known.members.entry(node).or_default();
-        // It is waited for again at times, to see whether it still lags.
+        // Uploads periodically wait for it again, to see whether it still lags.
         if !is_within(LATE_FOR, member.late_at) {
             member.late_at = Some(clock::now());
         }
     }
 
-    /// The node has answered, whatever it said.
+    /// Records that the node responded, regardless of the outcome.
     pub(crate) fn note_answer(&self, node: NodeId) {
         let mut known = self.0.lock();
         known.members.entry(node).or_default().answered_at = Some(clock::now());
@@ -104,7 +106,7 @@ impl Laggards {
         is_due
     }
 
-    /// How many items of a group's list of missing copies name each node now.
+    /// Records how many entries in a group's list of missing copies currently refer to each node.
     pub(crate) fn note_missing(&self, group: GroupId, counts: &BTreeMap<u64, u64>) {
         let mut known = self.0.lock();
         let fewest_missing = &mut known.fewest_missing;
@@ -135,10 +137,10 @@ mod tests {
         }
     }
 
-    /// A slow member gets its copies later. If it only falls further behind for ten minutes, uploads slow down to what it can take,
-    /// until it has caught up to where it began.
+    /// A slow replica gets its copies later. If it keeps falling behind for ten minutes, uploads
+    /// slow down to its pace until it is back where it started.
     #[test]
-    fn uploads_wait_for_a_member_only_if_it_could_never_catch_up() {
+    fn uploads_wait_only_for_a_replica_that_cannot_catch_up() {
         run(1, async {
             let laggards = Laggards::default();
             minutes(&laggards, 60, |minute| 10 + minute % 3).await;
@@ -166,9 +168,9 @@ mod tests {
         });
     }
 
-    /// A dead member falls behind, too, and would never let anybody write again.
+    /// A dead replica also falls behind, and waiting for it would block writes forever.
     #[test]
-    fn nobody_waits_for_a_dead_member() {
+    fn uploads_do_not_wait_for_a_dead_replica() {
         run(2, async {
             let laggards = Laggards::default();
             for missing in 1..100 {

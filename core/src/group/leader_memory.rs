@@ -1,15 +1,16 @@
-//! What a leader keeps in memory only: which stages make progress, which chunks are being read, since when transactions are
-//! undecided, and which entry was applied at which time.
+//! State that a leader keeps in memory only: which stages are making progress, which chunks are
+//! being read, how long transactions have been undecided, and when each entry was applied.
 //!
-//! None of it is replicated. A new leader knows nothing of it and waits: it abandons or releases nothing before it has led
-//! for as long as a stage or chunk must have been idle. Other nodes repeat what their requests use (`keepalive`).
+//! None of it is replicated. A new leader starts without it and waits: it abandons or releases
+//! nothing until it has been leader for as long as a stage or chunk must be idle. Other nodes
+//! periodically report what their requests use (`keepalive`).
 //!
 //! Always true:
 //! * a stage or chunk that a request of this process uses counts as in use;
-//! * durations are measured with this process's monotonic clock: wall clocks jump, and a time written by another node may lie
-//!   an hour ahead.
+//! * durations are measured with this process's monotonic clock, because wall clocks jump and a
+//!   time written by another node may be an hour ahead.
 //!
-//! Elsewhere: what a leader does about idle things (`leader::sweep`).
+//! Elsewhere: how a leader cleans up idle state (`leader::sweep`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -19,11 +20,11 @@ use parking_lot::Mutex;
 use crate::env::clock::{self, Instant};
 use crate::ids::{StageId, TxnId};
 
-/// What was opened or touched in this term is idle after a minute at the earliest: before the first byte, and between the last
-/// byte and the claim, nothing comes either.
+/// A stage opened or touched in this term becomes idle after a minute at the earliest, because
+/// there is also no activity before the first byte or between the last byte and the claim.
 const MIN_IDLE: Duration = Duration::from_secs(60);
 
-/// See the head of this file.
+/// A leader's unreplicated state. See the module documentation.
 pub(crate) struct LeaderMemory {
     inner: Mutex<Inner>,
 }
@@ -32,22 +33,24 @@ struct Inner {
     leads_since: Instant,
     /// The applied index at that time.
     leads_from: u64,
-    /// The term that this member leads.
+    /// The term in which this replica is leader.
     term: u64,
-    /// Stages, and when their last byte came.
+    /// When each stage last received data.
     progress: BTreeMap<StageId, Instant>,
     /// Stages whose chunks this process reads, and how many readers there are.
     pins: BTreeMap<StageId, usize>,
     remote_pins: RemotePins,
-    /// Sessions: the highest sequence, and since when it has not risen.
+    /// Each session's highest sequence, and when it last increased.
     sessions: BTreeMap<u64, (u64, Instant)>,
     /// Undecided transactions, and when they were first seen.
     undecided: BTreeMap<TxnId, Instant>,
     /// Times in this term, with the applied index at each of them. Oldest first.
     applied_at: VecDeque<(Instant, u64)>,
-    /// Stages that a request of this process writes, and whether they were abandoned in the meantime.
+    /// Stages that a request of this process is writing, and whether they were abandoned in the
+    /// meantime.
     writers: BTreeMap<StageId, bool>,
-    /// In group 0: all groups have said in this term which shares of quotas they wait for.
+    /// In group 0: whether all groups have reported in this term which quota shares they are
+    /// waiting for.
     knows_waiting_groups: bool,
 }
 
@@ -96,7 +99,7 @@ impl LeaderMemory {
         }
     }
 
-    /// This member leads in a new term. What it knew is out of date.
+    /// Resets the state when this replica becomes leader in a new term.
     pub(crate) fn begin_term(&self, term: u64, applied: u64) {
         let mut inner = self.inner.lock();
         inner.term = term;
@@ -126,12 +129,13 @@ impl LeaderMemory {
         self.inner.lock().leads_since.elapsed()
     }
 
-    /// A byte for this stage came from its client.
+    /// Records that this stage received data from its client.
     pub(crate) fn touch(&self, stage: StageId) {
         self.inner.lock().progress.insert(stage, clock::now());
     }
 
-    /// Whether nothing has come for this stage for `limit`, and at least for `MIN_IDLE` if it was used in this term.
+    /// Whether this stage has received nothing for `limit`, and for at least `MIN_IDLE` if it was
+    /// used in this term.
     pub(crate) fn is_idle(&self, stage: StageId, limit: Duration) -> bool {
         let mut inner = self.inner.lock();
         if stage.index > inner.leads_from {
@@ -144,7 +148,8 @@ impl LeaderMemory {
         }
     }
 
-    /// Which of these sessions, given with their highest sequences, this leader has seen idle for so long.
+    /// Which of these sessions, given with their highest sequences, this leader has seen idle for
+    /// `idle`.
     pub(crate) fn idle_sessions(&self, seen: &[(u64, u64)], idle: Duration) -> Vec<u64> {
         let mut inner = self.inner.lock();
         let now = clock::now();
@@ -155,7 +160,7 @@ impl LeaderMemory {
             let moved = match known.remove(id) {
                 Some((before, moved)) if before == *highest => moved,
                 Some(_) => now,
-                // Opened in this term, since the last look. Its id is the index of that entry.
+                // Opened in this term, since the last check. Its ID is the index of that entry.
                 None if *id > inner.leads_from => now,
                 // Opened before this term.
                 None => since,
@@ -184,13 +189,14 @@ impl LeaderMemory {
             .collect()
     }
 
-    /// The index up to which everything was applied at least `age` ago, as this leader has seen it. `applied` is the index now.
-    /// The caller asks regularly: only the times of its questions are known here.
+    /// The index up to which everything was applied at least `age` ago, as observed by this leader.
+    /// `applied` is the current index. Must be called regularly, because the index is sampled only
+    /// at these calls.
     pub(crate) fn applied_before(&self, applied: u64, age: Duration) -> Option<u64> {
         let mut inner = self.inner.lock();
         let now = clock::now();
         let is_due = |(then, _): &(Instant, u64)| now.since(*then) >= age;
-        // Sixteen times are enough: what is due waits a sixteenth longer.
+        // Sixteen samples are enough: they delay the result by at most a sixteenth of `age`.
         let last = inner.applied_at.back();
         if last.is_none_or(|(then, _)| now.since(*then) >= age / 16) {
             inner.applied_at.push_back((now, applied));
@@ -202,7 +208,8 @@ impl LeaderMemory {
         first.map(|(_, applied)| *applied)
     }
 
-    /// Forgets the progress of all stages but these, which are open. The others were claimed through other nodes.
+    /// Forgets the progress of all stages except these open ones. The others were claimed through
+    /// other nodes.
     pub(crate) fn only_open(&self, open: &BTreeSet<StageId>) {
         let mut inner = self.inner.lock();
         let Inner {
@@ -211,7 +218,7 @@ impl LeaderMemory {
         progress.retain(|stage, _| open.contains(stage) || writers.contains_key(stage));
     }
 
-    /// The stage is abandoned. Its writer, if there still is one, must stop.
+    /// Records that the stage was abandoned. Its writer, if it still has one, must stop.
     pub(crate) fn forget(&self, stage: StageId) {
         let mut inner = self.inner.lock();
         inner.progress.remove(&stage);
@@ -220,7 +227,7 @@ impl LeaderMemory {
         }
     }
 
-    /// A request of this process begins to write this stage.
+    /// Records that a request of this process has started writing this stage.
     pub(crate) fn begin_writing(&self, stage: StageId) {
         let mut inner = self.inner.lock();
         inner.progress.insert(stage, clock::now());
@@ -237,7 +244,7 @@ impl LeaderMemory {
         self.inner.lock().writers.remove(&stage);
     }
 
-    /// A request of this process reads chunks of this stage.
+    /// Records that a request of this process is reading chunks of this stage.
     pub(crate) fn pin(&self, stage: StageId) {
         *self.inner.lock().pins.entry(stage).or_insert(0) += 1;
     }
@@ -252,7 +259,8 @@ impl LeaderMemory {
         }
     }
 
-    /// Another node reads chunks of this stage, and repeats that within this time.
+    /// Records that another node is reading chunks of this stage. The node renews the pin within
+    /// `time`.
     pub(crate) fn pin_for(&self, stage: StageId, time: Duration) {
         let now = clock::now();
         self.inner.lock().remote_pins.pin(stage, now, now + time);
@@ -265,7 +273,8 @@ impl LeaderMemory {
         inner.pins.contains_key(&stage) || remote.is_some_and(|until| *until > clock::now())
     }
 
-    /// What requests of this process use: stages for which bytes have come since then, and stages whose chunks are read.
+    /// The stages that this process's requests use: those that have received data since `since`,
+    /// and those whose chunks are being read.
     pub(crate) fn in_use(&self, since: Instant) -> (Vec<StageId>, Vec<StageId>) {
         let inner = self.inner.lock();
         let moved = |stage: &&StageId| {
@@ -327,9 +336,9 @@ mod tests {
         });
     }
 
-    /// Even if the clock of the node that began it is an hour ahead.
+    /// This holds even if the clock of the node that started the transaction is an hour ahead.
     #[test]
-    fn a_transaction_is_as_old_as_this_leader_has_seen_it() {
+    fn transaction_age_counts_from_when_this_leader_first_saw_it() {
         run(1, async {
             let memory = LeaderMemory::new();
             let old = |all: &[TxnId]| memory.undecided_for(all, 10 * SECOND);
@@ -343,14 +352,14 @@ mod tests {
             assert_eq!(
                 old(&[txn(1)]),
                 [false],
-                "another leader's time counts for nothing"
+                "time observed in an earlier term does not count"
             );
         });
     }
 
-    /// Seed 8005613: a leader of long standing ended every session that it saw for the first time.
+    /// Seed 8005613: a long-standing leader must not end a session that it sees for the first time.
     #[test]
-    fn a_session_is_idle_no_longer_than_it_has_been_open() {
+    fn session_is_not_idle_for_longer_than_it_has_been_open() {
         run(1, async {
             let memory = LeaderMemory::new();
             memory.begin_term(2, 100);
@@ -364,9 +373,9 @@ mod tests {
         });
     }
 
-    /// A new leader does not abandon an upload for which bytes still come.
+    /// A new leader does not abandon an upload that is still receiving data.
     #[test]
-    fn an_upload_from_before_this_term_is_idle_only_when_nothing_comes() {
+    fn upload_from_an_earlier_term_is_idle_only_without_new_data() {
         run(1, async {
             let memory = LeaderMemory::new();
             memory.begin_term(2, 100);
@@ -402,9 +411,9 @@ mod tests {
         });
     }
 
-    /// Few times are kept, and what is due waits a sixteenth longer at most.
+    /// Few samples are kept, and a release is delayed by at most a sixteenth.
     #[test]
-    fn what_has_rested_is_released_soon_after() {
+    fn release_happens_soon_after_the_grace_period() {
         run(1, async {
             let memory = LeaderMemory::new();
             let rest = 900 * SECOND;

@@ -1,30 +1,30 @@
-//! One Raft group as the rest of the core sees it: commands go in, answers and rows come out.
+//! One Raft group as the rest of the core sees it: commands go in, results and rows come out.
 //!
 //! ```text
 //!   command ──> propose ── this node leads ────> raft ──> replica (the rows on this node)
-//!                  └────── another one does ───> forward ──> its member ──> raft
+//!                  └────── another one does ───> forward ──> its replica ──> raft
 //!   read ─────> read ── confirm the index ─────> wait until it is applied here ──> a view of the rows
-//!               remote ── none here, or slow ──> read_views of a member ──> remote_rows
+//!               remote ── none here, or slow ──> read_views of a replica ──> remote_rows
 //! ```
-//! A node has a `Group` for each group that it asks anything of. Usually it holds a member of the group. The members of a
-//! *remote group* lie on other nodes only.
+//! A node has a `Group` for each group that it sends requests to. Usually it holds a replica of the
+//! group. A *remote group* has replicas only on other nodes.
 //!
 //! | files | |
 //! |---|---|
-//! | `command`, `session`, `propose`, `forward` | a command is committed once, whoever leads |
-//! | `read` | linearizable reads on any member |
-//! | `remote`, `remote_rows`, `read_views` | reads through another node, and the member that answers them |
-//! | `other_nodes` | which node is asked when this one cannot answer |
-//! | `checkpoint`, `install`, `damaged_log` | checkpoints and purges, snapshots of a leader, a start on a damaged log |
-//! | `laggards` | members whose disks do not keep up with uploads |
+//! | `command`, `session`, `propose`, `forward` | a command is committed once, whichever node is leader |
+//! | `read` | linearizable reads on any replica |
+//! | `remote`, `remote_rows`, `read_views` | reads through another node, and the replica that serves them |
+//! | `other_nodes` | which node to use when this one cannot serve a request |
+//! | `checkpoint`, `install`, `damaged_log` | checkpoints and purges, snapshots from a leader, starting with a damaged log |
+//! | `laggards` | replicas whose disks cannot keep up with uploads |
 //! | `leader_memory`, `keepalive` | which stages and chunks are in use, as the leader knows it |
-//! | `registry`, `cluster_cache`, `clocks` | the groups of this node, and what it knows of the cluster and of its clocks |
+//! | `registry`, `cluster_cache`, `clocks` | the groups of this node, and its view of the cluster and of the other clocks |
 //!
-//! Belongs here: what every caller of a group needs, whatever its entries do.
+//! Belongs here: everything that any caller of a group needs, regardless of what its entries do.
 //!
-//! Elsewhere: openraft (`raft`), rows and snapshots (`replica`), large contents (`chunk`), what only a leader does
-//! (`leader`), repair from other members (`repair`), which group has a key (`shard`), which groups a node has members of
-//! (`node::cluster::hosting`).
+//! Elsewhere: openraft (`raft`), rows and snapshots (`replica`), large object data (`chunk`),
+//! leader-only work (`leader`), repair from other replicas (`repair`), which group holds a key
+//! (`shard`), which groups a node hosts (`node::cluster::hosting`).
 
 pub(crate) mod checkpoint;
 mod clocks;
@@ -72,45 +72,49 @@ use crate::replica::Replica;
 use crate::replica::peers::{Peers, UnresponsivePeers};
 use crate::types::KvError;
 
-/// What a member of a group can do right now.
+/// What a replica can currently do.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum MemberStatus {
-    /// It replays its log or waits for an election, and answers nothing.
+    /// It is replaying its log or waiting for an election, and serves nothing.
     Starting,
-    /// It reads and writes.
+    /// It serves reads and writes.
     Serving {
-        /// Then reads need no confirmation.
+        /// If true, reads need no confirmation.
         single_voter: bool,
     },
-    /// It is damaged, but its rows hold everything that it acknowledged. It reads and commits nothing. Says what to do.
+    /// It is damaged, but its rows hold everything that it acknowledged. It serves reads but
+    /// commits nothing. The message says what to do.
     ReadOnly(String),
-    /// It is damaged, and its rows may lack entries that it acknowledged. It answers nothing, because any key may have a newer
-    /// value. Says what to do.
+    /// It is damaged, and its rows may lack entries that it acknowledged. It serves nothing,
+    /// because any key may have a newer value. The message says what to do.
     OutOfService(String),
-    /// This node must not take part: its peers refuse it, or it was removed. Says why, and what to do.
+    /// This node must not participate: its peers reject it, or it was removed. The message says why
+    /// and what to do.
     Refused(String),
 }
 
-/// A group, and this node's member of it if there is one.
+/// A group, and this node's replica of it if there is one.
 pub(crate) struct Group {
     pub id: GroupId,
     pub replica: Arc<Replica>,
     pub log: Arc<Log>,
     pub pressure: Arc<Pressure>,
-    /// The same for all `Group`s that this node had of the group: a request may have begun before a member came or went.
+    /// Shared by all `Group`s that this node has had for the group, because a request may have
+    /// started before a replica was added or removed.
     pub memory: Arc<LeaderMemory>,
-    /// `None`: this node is the whole cluster.
+    /// `None` if this node is the whole cluster.
     pub peers: Option<Arc<dyn Peers>>,
     others: OnceLock<OtherNodes>,
-    /// For nodes that have no member.
+    /// Views held for nodes that have no replica.
     read_views: Arc<HeldViews>,
     pub(crate) unresponsive: UnresponsivePeers,
-    /// On the leader: who or what holds up a change of members.
+    /// On the leader: what a membership change is waiting for.
     change_waits_for: Mutex<Option<String>>,
-    /// `None`: the disk had room when it was last looked at.
+    /// `None` if the disk had free space at the last check.
     full_since: Mutex<Option<Instant>>,
     floor: AtomicU64,
-    /// The voters, as told by the leader that asked this node to be a member, and the term of that leader.
+    /// The voters reported by the leader that asked this node to host a replica, and that leader's
+    /// term.
     voters_by_leader: Mutex<(u64, BTreeSet<NodeId>)>,
     pub(crate) installer: Arc<Installer>,
     rounds: Arc<Rounds>,
@@ -154,13 +158,14 @@ impl Group {
         }
     }
 
-    /// Whether this member may vote and campaign. A member that its node had removed before has forgotten what it acknowledged.
-    /// An old candidate, whose membership still names it, must not win by its vote.
+    /// Whether this replica may vote and campaign. A replica that its node removed earlier has
+    /// forgotten what it acknowledged. An old candidate whose membership still lists it must not
+    /// win with its vote.
     pub(crate) fn may_vote(&self) -> bool {
         crate::planted!("rehosted-votes-at-once", true, self.floor() == 0)
     }
 
-    /// The entry that this member must apply before it may vote. 0: it may vote.
+    /// The entry that this replica must apply before it may vote, or 0 if it may vote.
     pub(crate) fn floor(&self) -> u64 {
         self.floor.load(Ordering::Acquire)
     }
@@ -169,7 +174,8 @@ impl Group {
         self.floor.store(floor, Ordering::Release);
     }
 
-    /// The leader of this term asked this node to be a member, and named the voters.
+    /// Records the voters that the leader of `term` reported when it asked this node to host a
+    /// replica.
     pub(crate) fn note_voters(&self, term: u64, voters: BTreeSet<NodeId>) {
         let mut known = self.voters_by_leader.lock();
         if term >= known.0 {
@@ -177,8 +183,9 @@ impl Group {
         }
     }
 
-    /// The voters as a leader named them, as long as this member has not caught up and its own log may name old ones. Empty: no
-    /// leader has named any since the start. `None`: this member has caught up.
+    /// The voters as reported by a leader, while this replica has not caught up and its own log may
+    /// list old ones. Empty if no leader has reported any since startup. `None` once this replica
+    /// has caught up.
     pub(crate) fn voters_until_caught_up(&self) -> Option<BTreeSet<NodeId>> {
         (self.floor() > 0).then(|| self.voters_by_leader.lock().1.clone())
     }
@@ -194,27 +201,27 @@ impl Group {
         }
     }
 
-    /// What this member can still do when something of it is damaged (`what`).
+    /// What this replica can still do after the damage described by `what`.
     pub(crate) fn status_when_damaged(&self, what: impl std::fmt::Display) -> MemberStatus {
         if self.peers.is_some() {
-            // The other members go on without it, so its rows may be old.
-            return MemberStatus::OutOfService(format!("does not take part: {what}"));
+            // The other replicas continue without it, so its rows may be stale.
+            return MemberStatus::OutOfService(format!("not participating: {what}"));
         }
         let last = self.log.log_state(self.id).last.map_or(0, |at| at.index);
         match self.replica.applied() >= last && !self.log.group_damage(self.id).tail_lost {
             true => MemberStatus::ReadOnly(format!("read-only: {what}")),
-            false => MemberStatus::OutOfService(format!("neither reads nor writes: {what}")),
+            false => MemberStatus::OutOfService(format!("cannot serve reads or writes: {what}")),
         }
     }
 
-    /// Whether damage took rows of this copy. Until they are repaired, nothing is abandoned or released: those rows may name
-    /// bytes that look like garbage.
+    /// Whether rows of this replica were lost to damage. Until they are repaired, nothing is
+    /// abandoned or released, because those rows may reference data that looks like garbage.
     pub(crate) fn has_unreadable_rows(&self) -> bool {
         let damage = self.replica.engine.damage();
         damage.iter().any(|one| !one.repairable)
     }
 
-    /// Whether this node must not take part in anything.
+    /// Whether this node must not participate at all.
     fn is_excluded(&self) -> bool {
         matches!(*self.status.read(), MemberStatus::Refused(_))
     }
@@ -223,7 +230,7 @@ impl Group {
         *self.status.write() = status;
     }
 
-    /// Who or what holds up a change of the members, if this member leads.
+    /// What a membership change is waiting for, if this replica is the leader.
     pub(crate) fn change_waits_for(&self) -> Option<String> {
         let waits_for = self.change_waits_for.lock().clone();
         waits_for.filter(|_| self.leads())
@@ -233,13 +240,13 @@ impl Group {
         let mut known = self.change_waits_for.lock();
         if *known != what {
             if let Some(what) = &what {
-                tracing::debug!(group = %self.id, what, "a change of members waits");
+                tracing::debug!(group = %self.id, what, "a membership change is waiting");
             }
             *known = what;
         }
     }
 
-    /// Whether this member leads, in the term that `memory` belongs to.
+    /// Whether this replica is the leader, in the term that `memory` belongs to.
     pub(crate) fn leads(&self) -> bool {
         self.raft().is_some_and(|raft| {
             let status = raft.status();
@@ -251,12 +258,12 @@ impl Group {
         KvError::Unavailable(format!("{}: {why}", self.id))
     }
 
-    /// How long an upload waits for a member that has less than the majority.
+    /// How long an upload waits for a replica that is behind the majority.
     pub(crate) fn patience(&self, member: NodeId) -> Patience {
         self.pressure.laggards.patience(self.id, member)
     }
 
-    /// Starts openraft on this member's log and rows.
+    /// Starts openraft on this replica's log and rows.
     pub(crate) async fn start_raft(&self) -> Result<RaftHandle, RaftError> {
         let log = RaftLog::new(&self.replica);
         let state = StateMachine::new(self.replica.clone());

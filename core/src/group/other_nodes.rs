@@ -1,15 +1,16 @@
-//! Which other node to ask for a group when this one cannot answer itself.
+//! Chooses another node to serve a group's requests when this node cannot.
 //!
 //! ```text
-//!   this node has no member, or lets go of it ──> others only
-//!   its member does not keep up ────────────────> others, until it has caught up
-//!   its member knows no leader that answers ────> others, after a moment
+//!   this node has no replica, or is dropping it ──> other nodes only
+//!   its replica is lagging ───────────────────────> other nodes, until it has caught up
+//!   its replica knows no responsive leader ───────> other nodes, after a short wait
 //! ```
 //! Always true:
-//! * a request that is under way when this node lets go of its member goes on through the others. Its client notices nothing;
-//! * nobody waits long for a node that is dead: others are asked meanwhile.
+//! * a request in progress when this node drops its replica continues through other nodes,
+//!   transparently to the client;
+//! * no request waits long for a dead node, because other nodes are tried in the meantime.
 //!
-//! Elsewhere: reading through others (`remote`), proposing through them (`forward`).
+//! Elsewhere: reading through other nodes (`remote`), proposing through them (`forward`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,31 +29,32 @@ use crate::ids::{GroupId, NodeId};
 use crate::raft::handle::RaftHandle;
 use crate::replica::peers::{PeerError, Peers};
 
-/// A member that did not keep up is tried again after this time at the latest.
+/// A lagging replica is tried again after at most this time.
 const BEHIND_FOR: Duration = Duration::from_secs(5);
-/// A command looks for a leader among all nodes once its own member has not known a useful one for this long. An election takes
-/// less.
+/// A command searches all nodes for a leader once the local replica has known no usable one for
+/// this long. An election takes less time.
 const LEADER_KNOWN_WITHIN: Duration = Duration::from_millis(1_500);
-/// While a command waits for a leader's answer, this is how often it looks whether another node leads by now.
+/// How often a command that is waiting for the leader's response checks whether the leader has
+/// changed.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(300);
-/// For other nodes to say who leads.
+/// How long to wait for other nodes to report the leader.
 const FIND_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// See the head of this file.
+/// Routing state for a group's requests to other nodes. See the module documentation.
 pub(crate) struct OtherNodes {
     cluster_cache: Arc<ClusterCache>,
-    /// To be asked while the cluster cache is empty.
+    /// The nodes to try while the cluster cache is empty.
     first: Vec<NodeId>,
     this: NodeId,
-    /// The node that answered last, or that another one named as leader. 0: none.
+    /// The node that responded last, or that another node reported as leader; 0 if none.
     hint: AtomicU64,
     /// Which of the nodes comes next while there is no hint.
     turn: AtomicU64,
-    /// This node has no member of the group, or lets go of it.
+    /// This node has no replica of the group, or is dropping it.
     only: AtomicBool,
-    /// An entry that this node's member did not apply in time for a read, and when that was noticed.
+    /// An entry that the local replica did not apply in time for a read, and when that was noticed.
     behind: Mutex<Option<(u64, Instant)>>,
-    /// The newest entry that an answer of another node may show.
+    /// The newest entry that a response from another node may reflect.
     seen: AtomicU64,
 }
 
@@ -74,7 +76,7 @@ impl OtherNodes {
         }
     }
 
-    /// Nodes that may have members of the group, those where it should lie first.
+    /// Nodes that may have replicas of the group, starting with those on which it should be placed.
     pub(crate) fn nodes(&self, group: GroupId) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self.cluster_cache.with(|known| {
             let wanted = known.wanted(group).unwrap_or_default();
@@ -98,12 +100,12 @@ impl OtherNodes {
         self.cluster_cache.now_ms()
     }
 
-    /// The node to ask next.
+    /// The node to try next.
     pub(crate) fn next(&self, group: GroupId) -> Option<NodeId> {
         self.next_besides(group, &BTreeSet::new())
     }
 
-    /// The node to ask next, besides those that were asked.
+    /// The node to try next, excluding those in `asked`.
     pub(super) fn next_besides(&self, group: GroupId, asked: &BTreeSet<NodeId>) -> Option<NodeId> {
         let hint = NodeId(self.hint.load(Ordering::Relaxed));
         if hint.0 != 0 && !asked.contains(&hint) {
@@ -115,12 +117,12 @@ impl OtherNodes {
         nodes.into_iter().find(|node| !asked.contains(node))
     }
 
-    /// Another node has answered with what this entry brought.
+    /// Records that another node's response reflected this entry.
     pub(crate) fn note_seen(&self, applied: u64) {
         self.seen.fetch_max(applied, Ordering::Relaxed);
     }
 
-    /// This node did not help: another one is next.
+    /// Moves on to another node after `node` failed to serve a request.
     pub(crate) fn turn_from(&self, node: NodeId) {
         let was = node.0;
         _ = self
@@ -129,7 +131,7 @@ impl OtherNodes {
         self.turn.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// This node helped, or was named as leader: it is next.
+    /// Tries `node` next, because it served a request or was reported as leader.
     pub(crate) fn turn_to(&self, node: u64) {
         if node != self.this.0 {
             self.hint.store(node, Ordering::Relaxed);
@@ -138,31 +140,32 @@ impl OtherNodes {
 }
 
 impl Group {
-    /// The other nodes. `None`: this node is the whole cluster.
+    /// The other nodes, or `None` if this node is the whole cluster.
     pub(crate) fn others(&self) -> Option<&OtherNodes> {
         self.others.get()
     }
 
-    /// From now on this node can ask others.
+    /// Enables requests to other nodes.
     pub(crate) fn set_others(&self, others: OtherNodes) {
         _ = self.others.set(others);
     }
 
-    /// Whether this node has no member of the group, or lets go of it.
+    /// Whether this node has no replica of the group, or is dropping it.
     pub(crate) fn is_remote(&self) -> bool {
         let others = self.others.get();
         others.is_some_and(|others| others.only.load(Ordering::Acquire))
     }
 
-    /// From now on requests go to other nodes only, those under way included.
+    /// Sends all requests to other nodes from now on, including those in progress.
     pub(crate) fn set_remote(&self) {
         if let Some(others) = self.others.get() {
             others.only.store(true, Ordering::Release);
         }
     }
 
-    /// Whether requests here may have seen rows of other nodes that this node's copy does not have yet. Then it must not be read
-    /// beside them: what a row names may be missing.
+    /// Whether requests on this node may have seen rows from other nodes that the local replica
+    /// does not have yet. The local replica must then not be combined with them, because data that
+    /// a row references may be missing.
     pub(crate) fn is_older_than_answers(&self) -> bool {
         let others = self.others.get();
         others.is_some_and(|others| {
@@ -171,14 +174,14 @@ impl Group {
         })
     }
 
-    /// A read waits for this entry, and this node's member does not apply it in time.
+    /// Records that the local replica did not apply this entry in time for a read.
     pub(super) fn note_behind(&self, index: u64) {
         if let Some(others) = self.others.get() {
             *others.behind.lock() = Some((index, clock::now()));
         }
     }
 
-    /// Whether this node's member did not keep up lately, and still has not caught up.
+    /// Whether the local replica recently fell behind and has not caught up yet.
     pub(super) fn is_behind(&self) -> bool {
         let Some(others) = self.others.get() else {
             return false;
@@ -191,7 +194,8 @@ impl Group {
         behind.is_some()
     }
 
-    /// The node to propose a command to. `asked`: the one that did not help at the last attempt. `since`: when the first one was.
+    /// The node to propose a command to. `asked` is the node that failed the last attempt, and
+    /// `since` is the time of the first attempt.
     pub(super) async fn leader_to_ask(
         &self,
         peers: &dyn Peers,
@@ -200,7 +204,7 @@ impl Group {
     ) -> Option<NodeId> {
         let raft = self.raft().filter(|_| !self.is_remote());
         let known = raft.as_ref().and_then(RaftHandle::leader);
-        // A member that was removed names an old leader for ever.
+        // A removed replica keeps reporting an old leader forever.
         if known.is_some() && known != asked {
             return known;
         }
@@ -218,8 +222,8 @@ impl Group {
         found.filter(|leader| *leader != self.replica.node)
     }
 
-    /// Waits for the answer of a leader, but not longer than it leads. A command that it may have committed is then sent to the next
-    /// one.
+    /// Waits for a leader's response, but only while it remains leader. A command that it may have
+    /// committed is then resent to the next leader.
     pub(super) async fn while_it_leads<T>(
         &self,
         peers: &dyn Peers,
@@ -236,17 +240,17 @@ impl Group {
                 None => self.find_leader(peers).await,
             };
             if leads.is_some_and(|leads| leads != leader) {
-                let why = "another node leads by now".to_owned();
+                let why = "another node has become leader".to_owned();
                 return Err(PeerError { node: leader, why });
             }
         }
     }
 
-    /// Asks all other nodes at once who leads. The answer of the latest term counts.
+    /// Queries all other nodes concurrently for the leader. The response with the latest term wins.
     async fn find_leader(&self, peers: &dyn Peers) -> Option<NodeId> {
         let others = self.others.get()?;
         let asked = others.nodes(self.id).into_iter().map(|node| {
-            // It names nothing that is in use, so it only asks.
+            // An empty `Touch` reports nothing as in use, so it is a pure query.
             let what = ask::What::Touch(peer::Touch::default());
             let answer = peers.ask(node, self.id, what, FIND_TIMEOUT);
             async move { (node, answer.await) }

@@ -1,18 +1,23 @@
-//! Committing a command once, and returning its answer.
+//! Commits a command exactly once and returns its result.
 //!
 //! ```text
-//!   room on the disk? ── wait for a permit ── session, sequence ── openraft ── applied ── answer
-//!                                                         └── several members: to the leader (`forward`)
+//!   enough disk space? ── wait for a permit ── session, sequence ── openraft ── applied ── answer
+//!                                                         └── several replicas: to the leader (`forward`)
 //! ```
 //! Always true:
-//! * back-pressure is the permits that are taken here. Inside openraft and the log nothing waits for room;
-//! * a permit for this node's log is held only while this node proposes, never while another node is asked. Otherwise two nodes
-//!   whose logs are full would wait for each other. What waits for other nodes is bounded by a window of its own;
-//! * a leader without room refuses a command in time, before it was proposed, so that it is safe to send again;
-//! * a command is proposed under one session. Another session is used only if the command certainly was not committed under the
-//!   first;
-//! * a node that is alone sends a put or a delete once, and nothing can double it. It needs no session, which would be half of its rows;
-//! * if the outcome cannot be learned, the error is `Unknown`, and the command is not proposed again.
+//! * backpressure comes from the permits taken here. Nothing inside openraft or the log waits for
+//!   capacity;
+//! * a permit for this node's log is held only while this node proposes, never during a request to
+//!   another node. Otherwise two nodes with full logs would wait for each other. Commands waiting
+//!   for other nodes are bounded by a separate window;
+//! * a leader without capacity rejects a command promptly and before proposing it, so it is safe to
+//!   resend;
+//! * a command is proposed under one session. Another session is used only if the command was
+//!   definitely not committed under the first;
+//! * a single node sends a put or a delete once, and nothing can duplicate it. It needs no session,
+//!   which would account for half of its rows;
+//! * if the outcome cannot be determined, the error is `Unknown`, and the command is not proposed
+//!   again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,19 +35,21 @@ use crate::state::entry::Body;
 use crate::steps::{self, Step};
 use crate::types::KvError;
 
-/// For a command to find a leader.
+/// How long a command may take to find a leader.
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// While a command waits for its answer, this is how often it looks whether the disk is stalled.
+/// How often a command that is waiting for its result checks whether the disk is stalled.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Between two attempts without a leader.
+/// Delay between two attempts while there is no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// For a leader of several members to have room in its log. Shorter than its peers wait for an answer.
+/// How long the leader of several replicas waits for capacity in its log. Shorter than its peers'
+/// response timeout.
 const LOG_ROOM_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// For another node to lead, after this one's disk became full.
+/// How long to allow for another node to become leader after this node's disk fills up.
 const HANDED_OVER_WITHIN: Duration = Duration::from_secs(2);
-const DISK_STALLED: &str = "the disk does not finish its fsyncs";
+const DISK_STALLED: &str = "the disk is stalled: fsync is not completing";
 
-/// A place in this process's session that is taken before the command is made, because the command contains it.
+/// A sequence number in this process's session, reserved before the command is built because the
+/// command contains it.
 pub(crate) struct Ticket {
     sequence: Sequence,
 }
@@ -58,7 +65,7 @@ impl Ticket {
 }
 
 impl Group {
-    /// Commits a command of this node and returns its answer.
+    /// Commits a command of this node and returns its result.
     pub(crate) async fn propose(
         &self,
         body: Body,
@@ -78,12 +85,13 @@ impl Group {
             let sent = self.send(&mut proposal, Some(&sequence), kind).await?;
             match self.settled(sent, &session)? {
                 Some(answer) => return Ok(answer),
-                // It was sent once, after the session had ended: it was not done, and never will be. A new session is safe.
+                // It was sent only once, after the session had ended, so it was not applied and
+                // never will be. A new session is safe.
                 None => drop(sequence),
             }
         }
         Err(KvError::Unavailable(format!(
-            "{}: sessions end too fast",
+            "{}: the session ended repeatedly before the command was applied",
             self.id
         )))
     }
@@ -96,7 +104,8 @@ impl Group {
         })
     }
 
-    /// As `propose`, at a place that was taken before. After the answer `TryAgain` the ticket may be used again.
+    /// Like `propose`, with a reserved sequence number. After a `TryAgain` result, the ticket may
+    /// be reused.
     pub(crate) async fn propose_with_ticket(
         &self,
         ticket: &Ticket,
@@ -113,7 +122,7 @@ impl Group {
         answer.ok_or_else(|| KvError::Unavailable(format!("{}: the session ended", self.id)))
     }
 
-    /// The answer. `None`: the session has ended, and the command certainly was not done.
+    /// The result, or `None` if the session has ended and the command was definitely not applied.
     fn settled(&self, sent: Sent, session: &Arc<Session>) -> Result<Option<Answer>, KvError> {
         if sent.answer != Answer::TryAgain(TryAgain::SessionGone) {
             return Ok(Some(sent.answer));
@@ -122,13 +131,13 @@ impl Group {
         match sent.only_once {
             true => Ok(None),
             false => Err(KvError::Unknown(format!(
-                "{}: the session ended while the command was under way",
+                "{}: the session ended while the command was in progress",
                 self.id
             ))),
         }
     }
 
-    /// Commits a command that has no session, because doing it twice changes nothing more.
+    /// Commits an idempotent command, which needs no session.
     pub(crate) fn propose_idempotent(&self, body: Body) -> BoxFuture<'_, Result<Answer, KvError>> {
         Box::pin(async move {
             let mut proposal = Proposal::new(body, &[])?;
@@ -156,8 +165,8 @@ impl Group {
         permit.map_err(|error| KvError::Unavailable(error.to_string()))
     }
 
-    /// On the leader of several members: waits until its log has room for a command that is about to be proposed. An error: it
-    /// was not proposed, and may be sent again.
+    /// On the leader of several replicas: waits until its log has capacity for a command that is
+    /// about to be proposed. On error, the command was not proposed and may be resent.
     pub(crate) async fn admit_to_log(&self, bytes: usize) -> Result<Permit, KvError> {
         let admitted = async {
             self.pressure.wait().await;
@@ -166,7 +175,7 @@ impl Group {
         match clock::timeout(LOG_ROOM_TIMEOUT, admitted).await {
             Ok(permit) => permit.map_err(|error| KvError::Unavailable(error.to_string())),
             Err(_) => Err(KvError::Unavailable(
-                "the leader's disk is behind with earlier writes; try again".to_owned(),
+                "the leader's disk is still busy with earlier writes; try again".to_owned(),
             )),
         }
     }
@@ -174,7 +183,7 @@ impl Group {
     /// Whether commands may be proposed now.
     pub(crate) fn may_propose(&self) -> Result<(), KvError> {
         match self.status() {
-            // The other members go on, and this one is repaired.
+            // The other replicas continue while this one is repaired.
             MemberStatus::OutOfService(why) if self.peers.is_some() => {
                 return Err(KvError::Unavailable(why));
             }
@@ -192,8 +201,10 @@ impl Group {
         Ok(())
     }
 
-    /// Whether this node's disk, and those of a majority, take a command of this kind. The leader decides: a member whose disk is full
-    /// may forward to one whose disk is not. `Unavailable`: another node may lead or answer in a moment, and its disk may have room.
+    /// Whether this node's disk, and those of a majority, have space for a command of this kind.
+    /// The leader decides: a replica whose disk is full may forward to one whose disk is not.
+    /// `Unavailable` means that another node, whose disk may have space, may become leader or
+    /// respond shortly.
     pub(crate) fn check_room(&self, kind: WriteKind) -> Result<(), KvError> {
         if self.log.room().admits(kind) {
             let needs_others = kind == WriteKind::Ordinary && self.peers.is_some();
@@ -208,15 +219,15 @@ impl Group {
         let is_new = self.note_room(false) < HANDED_OVER_WITHIN;
         match self.peers.is_some() && is_new && has_others() {
             true => Err(KvError::Unavailable(
-                "the leader's disk is nearly full, and another node is to lead".to_owned(),
+                "the leader's disk is nearly full, and leadership is moving to another node".to_owned(),
             )),
             false => Err(KvError::NoRoom(
-                "the disk is nearly full; delete something or make it larger".to_owned(),
+                "the disk is nearly full; delete data or enlarge the disk".to_owned(),
             )),
         }
     }
 
-    /// Notes whether the disk has room. How long it has had none.
+    /// Records whether the disk has free space. Returns how long it has been full.
     pub(crate) fn note_room(&self, has_room: bool) -> Duration {
         let mut full_since = self.full_since.lock();
         if has_room {
@@ -240,7 +251,7 @@ impl Group {
         self.send_here(proposal, sequence, LEADER_TIMEOUT).await
     }
 
-    /// On a node that is alone. If it does not lead, the command is sent again for so long.
+    /// Proposes on a single node. While the node is not leader, retries for `repeat_for`.
     async fn send_here(
         &self,
         proposal: &mut Proposal<'_>,
@@ -272,7 +283,7 @@ impl Group {
                 Ok(answer) => {
                     committing.then(Step::Apply, answer.applied_from);
                     let Some(answer) = answer.answer else {
-                        return Err(KvError::Unknown(format!("{}: no answer", self.id)));
+                        return Err(KvError::Unknown(format!("{}: the command returned no result", self.id)));
                     };
                     return Ok(Sent {
                         answer,
@@ -280,7 +291,8 @@ impl Group {
                     });
                 }
                 Err(RaftError::NotLeader) => {
-                    // It may have been proposed before this node stepped down. The sequence makes sure that it is done once.
+                    // It may have been proposed before this node stepped down. The sequence ensures
+                    // that it is applied only once.
                     sent_before = true;
                     if clock::now() >= deadline {
                         return Err(KvError::Unknown(format!("{} has no leader here", self.id)));
@@ -296,7 +308,7 @@ impl Group {
         }
     }
 
-    /// This process's session in the group. Opens one if there is none.
+    /// This process's session in the group, which is opened on first use.
     async fn session(&self) -> Result<Arc<Session>, KvError> {
         if let Some(session) = self.session.read().clone() {
             return Ok(session);
@@ -318,7 +330,7 @@ impl Group {
                 .send(&mut proposal, None, WriteKind::Releasing)
                 .await
                 .map_err(|error| match error {
-                    // If one was opened all the same, nobody uses it.
+                    // If a session was opened after all, it simply goes unused.
                     KvError::Unknown(why) => KvError::Unavailable(why),
                     other => other,
                 })?;
@@ -329,7 +341,7 @@ impl Group {
                     Ok(session)
                 }
                 other => Err(KvError::Unavailable(format!(
-                    "{}: no session: {other:?}",
+                    "{}: could not open a session: {other:?}",
                     self.id
                 ))),
             }
@@ -352,9 +364,9 @@ impl Group {
     }
 }
 
-/// A command that was answered.
+/// A command that received a result.
 pub(crate) struct Sent {
     pub answer: Answer,
-    /// It cannot have been proposed before the attempt that was answered.
+    /// It cannot have been proposed before the attempt that returned the result.
     pub only_once: bool,
 }

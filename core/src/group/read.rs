@@ -1,19 +1,22 @@
-//! Linearizable reads: an answer holds everything that was acknowledged before the question.
+//! Linearizable reads: a read sees everything that was acknowledged before it started.
 //!
 //! ```text
 //!   reads:    a   b c   d e f
 //!   rounds:   |----1----|---2-----|        round 1 serves a; b to f come while it runs, and wait for round 2
 //! ```
 //! Always true:
-//! * nothing is read before this member has applied an entry of a term that began after its process started. Its rows then hold
-//!   everything that was committed before;
-//! * with several voters, a read waits for a confirmation round (ReadIndex) that begins after the read arrived. The leader
-//!   takes its index first, then a majority confirms it. One round runs at a time, and all reads that arrive meanwhile share
-//!   the next;
-//! * a follower asks the leader for the index, and answers from its own copy when it has applied that entry;
-//! * a single voter needs no round: it acknowledges a command only after it has applied it;
-//! * a group that damage made read-only still reads. A damaged row is an error with its name, never "no such key";
-//! * a member whose rows lack acknowledged entries answers nothing: it cannot know which keys they changed.
+//! * nothing is read until this replica has applied an entry of a term that began after its process
+//!   started. Its rows then hold everything that was committed before;
+//! * with several voters, a read waits for a confirmation round (ReadIndex) that starts after the
+//!   read arrived. The leader takes its index first, then a majority confirms it. One round runs at
+//!   a time, and all reads that arrive in the meantime share the next;
+//! * a follower gets the index from the leader and serves the read from its own replica once it has
+//!   applied that entry;
+//! * a single voter needs no round, because it acknowledges a command only after applying it;
+//! * a group that is read-only due to damage still serves reads. A damaged row causes an error that
+//!   names it, never "no such key";
+//! * a replica whose rows lack acknowledged entries serves nothing, because it cannot know which
+//!   keys they changed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,31 +36,32 @@ use crate::replica::peers::{PeerError, Peers};
 use crate::steps::{self, Step};
 use crate::types::KvError;
 
-/// For a read to find a leader with a majority, and for this copy to catch up.
+/// How long a read may take to find a leader with a majority and wait for this replica to catch up.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// A member that does not apply what a read needs within this time is behind (`other_nodes`).
+/// A replica that does not apply the entry that a read needs within this time counts as behind
+/// (`other_nodes`).
 const BEHIND_TIMEOUT: Duration = Duration::from_millis(700);
-/// For the leader to run a round and answer.
+/// How long the leader may take to run a round and respond.
 const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Between two attempts.
+/// Delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Why there is no index yet from which a read may be answered. A later attempt may succeed.
+/// Why no read index is available yet. A later attempt may succeed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ReadIndexError {
-    #[error("nobody leads")]
+    #[error("no leader is known")]
     NoLeader,
-    /// This node leads, but a majority did not confirm it.
+    /// This node is the leader, but a majority did not confirm it.
     #[error(transparent)]
     NotConfirmed(#[from] RaftError),
-    #[error("no answer from the leader's own member in time")]
+    #[error("timed out waiting for the leader's own replica")]
     Timeout,
     #[error(transparent)]
     Peer(#[from] PeerError),
-    /// The node that was asked does not lead, or a majority did not confirm it.
+    /// The queried node is not the leader, or a majority did not confirm it.
     #[error("{0}")]
     Refused(String),
-    #[error("the leader gave no index")]
+    #[error("the leader returned no read index")]
     NoIndex,
 }
 
@@ -72,14 +76,14 @@ pub(crate) struct Rounds {
 
 #[derive(Default)]
 struct Both {
-    /// It has begun: too late for new reads.
+    /// Already started, so new reads cannot join it.
     running: Option<Round>,
     /// It begins when the running one ends.
     next: Option<Round>,
 }
 
 impl Rounds {
-    /// The next round. If no other read waits for it yet, `confirm` will be its work.
+    /// Joins the next round. If no other read is waiting for it yet, the round will run `confirm`.
     pub(crate) fn join(
         self: &Arc<Self>,
         confirm: impl FnOnce() -> IndexFuture + Send + 'static,
@@ -113,7 +117,7 @@ impl Group {
     pub(crate) async fn confirm_read(&self) -> Result<(), KvError> {
         if self.is_remote() {
             return Err(KvError::Unavailable(format!(
-                "{} lies on other nodes",
+                "{} has no replica on this node",
                 self.id
             )));
         }
@@ -122,7 +126,7 @@ impl Group {
                 return Err(KvError::Unavailable(format!("{} is starting", self.id)));
             }
             MemberStatus::ReadOnly(_) => return Ok(()),
-            // The other members go on, and this one is repaired.
+            // The other replicas continue while this one is repaired.
             MemberStatus::OutOfService(why) if self.peers.is_some() => {
                 return Err(KvError::Unavailable(why));
             }
@@ -140,7 +144,7 @@ impl Group {
             )));
         };
         if self.log.is_stalled() {
-            let why = "the disk does not finish its fsyncs";
+            let why = "the disk is stalled: fsync is not completing";
             return Err(KvError::Unavailable(format!("{}: {why}", self.id)));
         }
         // Boxed, so that the future of a read that needs no round stays small.
@@ -169,7 +173,8 @@ impl Group {
                     if clock::now() >= deadline {
                         return Err(self.unavailable(&error));
                     }
-                    // Tried again, because another read may have begun this round: one for a peer ends at the first failure.
+                    // Retry, because another read may have started this round, and a round for a
+                    // peer ends at the first failure.
                     clock::sleep(RETRY_DELAY).await;
                 }
             }
@@ -178,7 +183,8 @@ impl Group {
         if self.replica.applied() >= index {
             return Ok(());
         }
-        // A member that was removed does not get the log any more. Others are asked until it hears of that.
+        // A removed replica no longer receives the log. Other nodes are used until it learns of its
+        // removal.
         let soon = raft.wait_until_applied(index, BEHIND_TIMEOUT).await;
         if soon.is_ok() {
             return Ok(());
@@ -188,7 +194,7 @@ impl Group {
         applied.await.map_err(|error| self.unavailable(&error))
     }
 
-    /// Waits until this member has applied an entry that is committed.
+    /// Waits until this replica has applied a committed entry.
     pub(crate) async fn wait_until_applied(
         &self,
         index: u64,
@@ -209,7 +215,7 @@ impl Group {
         Ok(self.replica.view())
     }
 
-    /// The leader's side: the index that a follower must have applied before it may answer a read.
+    /// On the leader: the index that a follower must have applied before it may serve a read.
     pub(crate) async fn read_index_for_peer(&self) -> peer::ReadAt {
         let outcome = match self.raft() {
             None => read_at::Outcome::Refused("not running".to_owned()),
@@ -227,9 +233,9 @@ impl Group {
     }
 }
 
-/// The index of this member, if it leads.
+/// This replica's read index, if it is the leader.
 async fn own_index(raft: RaftHandle) -> Result<u64, ReadIndexError> {
-    // openraft does not answer while it waits for a stalled disk.
+    // openraft does not respond while it waits for a stalled disk.
     let index = clock::timeout(LEADER_ANSWER_TIMEOUT, raft.read_index()).await;
     Ok(index.map_err(|_| ReadIndexError::Timeout)??)
 }
@@ -275,7 +281,7 @@ impl Asker {
     }
 }
 
-/// What planted bugs do wrong.
+/// For planted bugs.
 #[cfg(feature = "planted")]
 impl Both {
     /// The running round, which may have taken its index before a new read arrived.
@@ -296,7 +302,7 @@ mod tests {
 
     /// A round that had begun when a read arrived may have taken its index before the write that the read must see.
     #[test]
-    fn a_read_waits_for_a_round_that_begins_after_it() {
+    fn read_waits_for_a_round_that_starts_after_it() {
         run(1, async {
             let rounds = Arc::new(Rounds::default());
             let begun = Arc::new(AtomicU64::new(0));
@@ -317,7 +323,7 @@ mod tests {
             clock::sleep(Duration::from_millis(5)).await;
             let late = [read("b"), read("c")];
             clock::sleep(Duration::from_millis(10)).await;
-            // The second round is under way by now.
+            // The second round is running by now.
             let later = read("d");
             assert_eq!(first.await.unwrap(), ("a", 1));
             for read in late {
@@ -327,9 +333,9 @@ mod tests {
         });
     }
 
-    /// A read that is given up does not hold up the others.
+    /// A canceled read does not block the others.
     #[test]
-    fn a_read_that_goes_away_leaves_the_rounds_going() {
+    fn canceled_read_does_not_stall_later_rounds() {
         run(2, async {
             let rounds = Arc::new(Rounds::default());
             let slow = || -> IndexFuture {

@@ -1,17 +1,21 @@
-//! Read views that a member holds for nodes without one. They get rows of one view, in as many answers as the rows need.
+//! Read views that a replica holds for nodes without one. They get the rows of one view, in as many
+//! responses as needed.
 //!
 //! ```text
 //!   rows? ──────────────> a linearizable view ── all rows fit ──────────> rows
-//!   rows? ──────────────> a linearizable view ── the answer is full ────> some rows, view 7, which is held
+//!   rows? ──────────────> a linearizable view ── the response is full ──> some rows, view 7, which is held
 //!   more rows of view 7? ──────────────────────────────────────────────> more rows, view 7
 //! ```
 //! Always true:
-//! * an answer is about `ANSWER_BYTES` long, and at most one row longer: votes on the same connection must not wait for bulk;
-//! * an answer holds at least one row that was asked for, so repeated questions end;
-//! * the id of a view is random. An id of an earlier run of this node, or of another node, is unknown here;
-//! * few views are held, each until nobody has asked for `HOLD_FOR`: a view keeps files and rows from being removed.
+//! * a response is about `ANSWER_BYTES` long and exceeds that by at most one row, because votes on
+//!   the same connection must not wait behind bulk data;
+//! * a response holds at least one requested row, so repeated requests make progress;
+//! * the ID of a view is random, so an ID from before a restart or from another node is unknown
+//!   here;
+//! * few views are held, each until it has been unused for `HOLD_FOR`, because a view prevents
+//!   files and rows from being removed.
 //!
-//! Elsewhere: the asking side (`remote`).
+//! Elsewhere: the requesting side (`remote`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -27,11 +31,11 @@ use crate::env::clock::{self, Instant};
 use crate::env::{random, task};
 use crate::types::KvError;
 
-/// Bytes of one answer, about.
+/// The approximate size of one response.
 pub(crate) const ANSWER_BYTES: usize = 1 << 20;
-/// A view is held for this long after the last question: as long as a question may take.
+/// A view is held for this long after the last request, which is as long as a request may take.
 const HOLD_FOR: Duration = Duration::from_secs(3);
-/// With one more, the view that was not asked for the longest time is dropped, and its reader begins again.
+/// Beyond this many, the least recently used view is dropped and its reader starts over.
 const MAX_HELD: usize = 64;
 
 /// Views by id.
@@ -45,7 +49,7 @@ struct Held {
 
 impl HeldViews {
     fn hold(self: &Arc<Self>, view: Arc<dyn View>) -> u64 {
-        // 0 asks for a new view.
+        // ID 0 requests a new view.
         let id = random::u64().max(1);
         let last_asked = clock::now();
         let mut held = self.0.lock();
@@ -68,7 +72,8 @@ impl HeldViews {
         Some(held.view.clone())
     }
 
-    /// How long the view is held from now on if nobody asks. `None`: it is dropped now, or was before.
+    /// How much longer the view is held if it stays unused. Returns `None` if it is dropped now or
+    /// already gone.
     fn time_left(&self, id: u64) -> Option<Duration> {
         let mut held = self.0.lock();
         let since = clock::now() - held.get(&id)?.last_asked;
@@ -89,7 +94,7 @@ async fn drop_in_time(views: Weak<HeldViews>, id: u64) {
 }
 
 impl Group {
-    /// Answers a node without a member.
+    /// Serves a request for rows from a node without a replica.
     pub(crate) async fn rows_for_peer(&self, asked: peer::Rows) -> peer::RowsAre {
         let rows = self.rows_of_one_view(asked).await;
         rows.unwrap_or_else(|error| peer::RowsAre {
@@ -101,7 +106,7 @@ impl Group {
     async fn rows_of_one_view(&self, asked: peer::Rows) -> Result<peer::RowsAre, KvError> {
         if asked.moment != 0 {
             let view = self.read_views.find(asked.moment);
-            let gone = || KvError::Unavailable("that view is not held any more".to_owned());
+            let gone = || KvError::Unavailable("the read view has expired".to_owned());
             let answer = rows_of(&*view.ok_or_else(gone)?, &asked).map_err(unreadable)?;
             return Ok(peer::RowsAre {
                 moment: asked.moment,
@@ -118,10 +123,10 @@ impl Group {
     }
 }
 
-/// As many of the rows that were asked for as fit into a message.
+/// As many of the requested rows as fit into a message.
 pub(crate) struct Answer {
     pub rows: peer::RowsAre,
-    /// There are more.
+    /// More rows remain.
     pub is_full: bool,
 }
 
@@ -145,7 +150,8 @@ pub(crate) fn rows_of(view: &dyn View, asked: &peer::Rows) -> Result<Answer, Eng
             answer.is_full = true;
             return Ok(answer);
         }
-        // Every scan gets an equal share of the room: a reader that merges them needs rows of each.
+        // Every scan gets an equal share of the response, because a reader that merges them needs
+        // rows from each.
         let share = bytes + (ANSWER_BYTES - bytes) / (asked.scans.len() - at);
         let mut scanned = peer::Scanned::default();
         let mut rows = view.scan(&scan.from, &scan.to);
@@ -188,9 +194,10 @@ mod tests {
         }
     }
 
-    /// However long a read takes, its view is there while it goes on asking, and not for long after that.
+    /// However long a read takes, its view is held while it keeps sending requests, and is dropped
+    /// soon after.
     #[test]
-    fn a_view_is_held_until_nobody_asks_any_more() {
+    fn view_is_held_until_it_is_no_longer_used() {
         run(1, async {
             let views = Arc::new(HeldViews::default());
             let id = views.hold(Arc::new(Nothing));
@@ -198,15 +205,15 @@ mod tests {
                 clock::sleep(HOLD_FOR * 9 / 10).await;
                 assert!(views.find(id).is_some());
             }
-            assert!(views.find(id + 1).is_none(), "of another run");
+            assert!(views.find(id + 1).is_none(), "an ID from before a restart");
             clock::sleep(HOLD_FOR * 11 / 10).await;
             assert!(views.0.lock().is_empty());
         });
     }
 
-    /// However many ask, few views are held: those that were asked for last.
+    /// However many readers there are, only the most recently used views are held.
     #[test]
-    fn the_view_that_was_not_asked_for_longest_is_dropped_first() {
+    fn least_recently_used_view_is_dropped_first() {
         run(2, async {
             let views = Arc::new(HeldViews::default());
             let mut held = Vec::new();

@@ -1,6 +1,7 @@
-//! The groups that a node can ask: those with a member on it, and remote ones.
+//! The groups that a node can send requests to: those with a local replica, and remote ones.
 //!
-//! Always true: a member in here answers requests and peers. It is inserted when it is ready, and removed before it stops.
+//! Always true: a replica in the registry serves requests and peers. It is inserted when it is
+//! ready, and removed before it stops.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -11,13 +12,13 @@ use super::Group;
 use crate::ids::GroupId;
 use crate::types::KvError;
 
-/// Makes a `Group` without a member on this node. `None`: there is no such group.
+/// Creates a `Group` without a replica on this node. Returns `None` if there is no such group.
 pub(crate) type MakeRemoteGroup = Box<dyn Fn(GroupId) -> Option<Arc<Group>> + Send + Sync>;
 
 pub(crate) struct Registry {
     groups: RwLock<BTreeMap<GroupId, Arc<Group>>>,
     remote: RwLock<BTreeMap<GroupId, Arc<Group>>>,
-    /// Not set on a node that is alone.
+    /// Not set on a single node.
     make_remote: OnceLock<MakeRemoteGroup>,
 }
 
@@ -31,24 +32,25 @@ impl Registry {
         }
     }
 
-    /// From now on groups without a member here can be asked, too.
+    /// Enables requests to groups without a local replica.
     pub(crate) fn set_remote_groups(&self, make_remote: MakeRemoteGroup) {
         _ = self.make_remote.set(make_remote);
     }
 
-    /// The group, if it has a member here.
+    /// The group, if it has a local replica.
     pub(crate) fn find(&self, id: GroupId) -> Option<Arc<Group>> {
         self.groups.read().get(&id).cloned()
     }
 
-    /// The group, wherever its members are. While a new member here catches up, other nodes are asked: its readers would wait.
+    /// The group, wherever its replicas are. While a new local replica is catching up, other nodes
+    /// are used, because its readers would have to wait.
     pub(crate) fn get(&self, id: GroupId) -> Result<Arc<Group>, KvError> {
         let group = match self.find(id) {
             Some(here) if here.floor() > 0 => self.remote_group(id).or(Some(here)),
             Some(here) => Some(here),
             None => self.remote_group(id),
         };
-        group.ok_or_else(|| KvError::Unavailable(format!("{id} has no member on this node")))
+        group.ok_or_else(|| KvError::Unavailable(format!("{id} has no replica on this node")))
     }
 
     fn remote_group(&self, id: GroupId) -> Option<Arc<Group>> {
@@ -60,20 +62,21 @@ impl Registry {
         })
     }
 
-    /// The groups that requests of this node may use: those with a member here, and others that were asked since the start.
+    /// The groups that this node's requests may use: those with a local replica, and remote ones
+    /// that have been used since startup.
     pub(crate) fn asked(&self) -> Vec<Arc<Group>> {
         let mut groups = self.remote.read().clone();
         groups.extend(self.all().map(|group| (group.id, group)));
         groups.into_values().collect()
     }
 
-    /// The groups with a member here, ascending.
+    /// The groups with a local replica, ascending.
     pub(crate) fn all(&self) -> impl Iterator<Item = Arc<Group>> + use<> {
         let groups: Vec<Arc<Group>> = self.groups.read().values().cloned().collect();
         groups.into_iter()
     }
 
-    /// Of these, the groups that hold vshards.
+    /// The groups with a local replica that hold shards.
     pub(crate) fn data(&self) -> impl Iterator<Item = Arc<Group>> + use<> {
         self.all().filter(|group| group.id != GroupId::DIRECTORY)
     }
@@ -82,9 +85,10 @@ impl Registry {
         self.groups.write().insert(group.id, group);
     }
 
-    /// Requests ask other nodes from now on.
+    /// Routes the group's requests to other nodes from now on.
     pub(crate) fn remove(&self, id: GroupId) {
-        // Before the member goes: requests that it served are told of by this one (`keepalive`).
+        // Create the remote group before removing the replica, so that it keeps reporting the
+        // replica's requests (`keepalive`).
         _ = self.remote_group(id);
         self.groups.write().remove(&id);
     }

@@ -1,23 +1,28 @@
-//! Reading a group through another node: it sends the rows that the read needs. So a node reads groups that it has no member of,
-//! and those whose member here does not answer soon.
+//! Reads a group through another node, which sends the rows that the read needs. A node uses this
+//! for groups that it has no replica of, and when its own replica does not respond quickly.
 //!
 //! ```text
-//!   query(look):  run `look` on the fetched rows ──> no row was missing: its result is the answer
+//!   query(look):  run `look` on the fetched rows ──> no row was missing: return its result
 //!                   ^                           └──> some were: fetch them
 //!                   └───────────────────────────────────┘
 //! ```
 //! Always true:
-//! * all rows of one answer come from one linearizable view, taken after the question. Missing rows are fetched from the view
-//!   that the member holds; if it is gone, all rows are fetched again from a new one;
-//! * a result that `look` computed while rows were missing is dropped;
-//! * a message is about 1 MiB long, however many rows are needed, and one read keeps at most `MAX_BYTES` of rows;
+//! * all rows of one result come from one linearizable view, taken after the read started. Missing
+//!   rows are fetched from the view that the replica holds; if it is gone, all rows are fetched
+//!   again from a new one;
+//! * a result that `look` computed while rows were missing is discarded;
+//! * a message is about 1 MiB long, however many rows are needed, and one read keeps at most
+//!   `MAX_BYTES` of rows;
 //! * no fetched row is kept after the read;
-//! * a read fails only if neither this node's member nor another node answers it in time. A dead node costs it a moment.
+//! * a read fails only if neither the local replica nor another node serves it in time. A dead node
+//!   delays it only briefly.
 //!
-//! The member holds its view only if its answer was full. Otherwise the next question asks for everything again, together with
-//! what was missing: that fits into one message, and most reads need no second one.
+//! The replica holds its view only if its response was full. Otherwise the next request fetches
+//! everything again, together with the missing rows. That fits into one message, and most reads
+//! need no second one.
 //!
-//! Elsewhere: the fetched rows (`remote_rows`), the member that answers (`read_views`), which node is asked (`other_nodes`).
+//! Elsewhere: the fetched rows (`remote_rows`), the serving replica (`read_views`), the choice of
+//! node (`other_nodes`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,24 +49,25 @@ use crate::replica::peers::Peers;
 use crate::steps::{self, Step};
 use crate::types::KvError;
 
-/// For this node's member to answer a read. After that others are asked, too.
+/// How long to wait for the local replica before also trying other nodes.
 const HERE_TIMEOUT: Duration = Duration::from_secs(1);
-/// For a read to find a member that answers.
+/// How long a read may take to find a responsive replica.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
-/// For one answer. The member may have to wait for a leader.
+/// Timeout for one response. The replica may have to wait for a leader.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// A node that has not answered for so long is not waited for alone: the next one is asked, too.
+/// If a node has not responded within this time, the next one is tried in parallel.
 const NEXT_AFTER: Duration = Duration::from_millis(400);
-/// Between two questions.
+/// Delay between two requests.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// A read that always needs more rows is given up after so many questions.
+/// A read that keeps needing more rows is aborted after this many requests.
 const MAX_QUESTIONS: usize = 200;
 /// Bytes of rows that one read may fetch. A page of a thousand objects with the longest metadata, all in one group, takes about
 /// 41 MiB; the parts of the largest upload take 12 MiB.
 const MAX_BYTES: usize = 64 << 20;
 
 impl Group {
-    /// A linearizable read of the group, wherever its members are. `look` may be called several times.
+    /// A linearizable read of the group, wherever its replicas are. `look` may be called several
+    /// times.
     pub(crate) async fn query<T>(
         &self,
         look: impl Fn(&dyn View) -> Result<T, EngineError>,
@@ -70,11 +76,11 @@ impl Group {
             let view = self.read().await?;
             return look(&*view).map_err(unreadable);
         };
-        // Boxed, so that the future of a read on a node that is alone stays small.
+        // Boxed, so that the future of a read on a single node stays small.
         Box::pin(self.query_anywhere(others, look)).await
     }
 
-    /// Reads this node's copy if it answers soon, and otherwise through another node.
+    /// Reads the local replica if it responds quickly, and otherwise reads through another node.
     async fn query_anywhere<T>(
         &self,
         others: &OtherNodes,
@@ -125,11 +131,11 @@ impl Group {
             let rows = self.fetch(others, &**peers, &mut fetched, missing);
             steps::waits(Step::RemoteRows, Some(self.id), rows).await?;
         }
-        Err(self.unavailable("a read needs too many rows of another node"))
+        Err(self.unavailable("the read needs too many rows from another node"))
     }
 
-    /// As `query`, but this node's own copy, if it has one, is read as it is now. It may lag, but not behind what `query` has
-    /// answered here.
+    /// Like `query`, but reads the local replica, if any, in its current state. The result may be
+    /// stale, but never older than what `query` has returned on this node.
     pub(crate) async fn query_stale<T>(
         &self,
         look: impl Fn(&dyn View) -> Result<T, EngineError>,
@@ -158,14 +164,15 @@ impl Group {
                 {
                     return Ok(());
                 }
-                // A message was lost, or the view is not held any more.
+                // A message was lost, or the view has expired.
             }
             let all = fetched.rows.and(missing);
             let deadline = clock::now() + READ_TIMEOUT;
-            // Nodes without a member are tried too. Their errors must not hide why the members failed.
+            // Nodes without a replica are tried too. Their errors must not hide why the replicas
+            // failed.
             let (mut member_error, mut other_error) = (None, None);
             let mut asked = FuturesUnordered::new();
-            // Those that have not answered yet.
+            // The nodes that have not responded yet.
             let mut silent = BTreeSet::new();
             while clock::now() < deadline {
                 if let Some(node) = others.next_besides(self.id, &silent) {
@@ -196,7 +203,7 @@ impl Group {
                             *fetched = new;
                             return Ok(());
                         }
-                        "the response has other rows than were requested".to_owned()
+                        "the response does not contain the requested rows".to_owned()
                     }
                     Ok(reply::What::Rows(answer)) => answer.refused,
                     Ok(_) => "unexpected response".to_owned(),
@@ -216,7 +223,7 @@ impl Group {
     }
 }
 
-/// What a read has fetched so far.
+/// The rows that a read has fetched so far.
 #[derive(Default)]
 struct Fetched {
     rows: RemoteRows,
@@ -224,11 +231,11 @@ struct Fetched {
     held_view: Option<(NodeId, u64)>,
 }
 
-/// The engine of a remote group. It answers with an error, never with "no such row".
+/// The engine of a remote group. It returns an error, never "no such row".
 pub(crate) struct NoLocalRows;
 
 fn not_here() -> EngineError {
-    EngineError::GivenUp("the group lies on other nodes".to_owned())
+    EngineError::GivenUp("the group has no replica on this node".to_owned())
 }
 
 impl View for NoLocalRows {

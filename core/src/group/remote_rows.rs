@@ -1,16 +1,16 @@
 //! Rows of a remote group that a read has fetched, and those that it still needs.
 //!
 //! ```text
-//!   scan k..z, first answer:        k l m n            the answer was full, or no more were asked for
-//!   the reader goes on after n:     n+..z is missing
-//!   second answer, attached:        k l m n o p q      one scan
+//!   scan k..z, first response:      k l m n            the response was full, or no more were requested
+//!   the reader continues after n:   n+..z is missing
+//!   second response, appended:      k l m n o p q      one scan
 //! ```
 //! Always true:
-//! * all rows come from one view. With another view a read begins without rows;
-//! * a result that was computed while rows were missing must be dropped: a row that was not fetched looks like one that does
-//!   not exist.
+//! * all rows come from one view. If the view changes, the read starts over without rows;
+//! * a result that was computed while rows were missing must be discarded, because a row that was
+//!   not fetched looks like one that does not exist.
 //!
-//! Elsewhere: which node is asked, and how often (`remote`); the member that answers (`read_views`).
+//! Elsewhere: the choice of node and retries (`remote`); the serving replica (`read_views`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,8 @@ use parking_lot::Mutex;
 use crate::engine::{EngineError, RowIter, View};
 use crate::state::keys::just_after;
 
-/// Rows of a scan that are fetched at first. Whenever they are not enough, three times as many as are here are fetched.
+/// The number of rows first fetched for a scan. Each further request fetches three times as many as
+/// have been fetched so far.
 const FIRST_ROWS: u32 = 64;
 
 /// Rows to be fetched.
@@ -37,7 +38,7 @@ impl MissingRows {
         self.gets.is_empty() && self.scans.is_empty()
     }
 
-    /// The question for them, to a view that the member holds, or to a new one (0).
+    /// The request for these rows, against a view that the replica holds or a new one (0).
     pub(crate) fn to_wire(&self, view: u64) -> peer::Rows {
         let scan = |((from, to), most): (&(Bytes, Bytes), &u32)| peer::Scan {
             from: from.clone(),
@@ -56,7 +57,7 @@ impl MissingRows {
 #[derive(Default)]
 pub(crate) struct RemoteRows {
     gets: BTreeMap<Bytes, Option<Bytes>>,
-    /// By the end of their range.
+    /// Keyed by the end of their range.
     scans: BTreeMap<Bytes, Vec<Scan>>,
     bytes: usize,
 }
@@ -68,7 +69,8 @@ struct Scan {
 }
 
 impl Scan {
-    /// Whether it tells if there is a row at `key`, which lies before the end of its range.
+    /// Whether the fetched rows determine if there is a row at `key`, which must be before the end
+    /// of the range.
     fn reaches(&self, key: &[u8]) -> bool {
         let last = self.rows.last().map(|(last, _)| last);
         self.from[..] <= *key && (self.ended || last.is_some_and(|last| key <= &last[..]))
@@ -78,7 +80,7 @@ impl Scan {
         self.rows.partition_point(|(other, _)| &other[..] < key)
     }
 
-    /// Where the next answer must begin.
+    /// Where the next response must begin.
     fn next(&self) -> Bytes {
         let last = self.rows.last();
         last.map_or_else(|| self.from.clone(), |(last, _)| just_after(last))
@@ -100,7 +102,7 @@ impl RemoteRows {
         (result, view.missing.into_inner())
     }
 
-    /// All rows that are here, and `more`: to be fetched from another view.
+    /// All rows fetched so far plus `more`, to be fetched from a different view.
     pub(crate) fn and(&self, mut more: MissingRows) -> MissingRows {
         more.gets.extend(self.gets.keys().cloned());
         for (to, scans) in &self.scans {
@@ -114,8 +116,8 @@ impl RemoteRows {
         more
     }
 
-    /// Takes the answer to the question for `asked`: its first rows, in order. `false`: it is not an answer to that question,
-    /// and nothing was taken.
+    /// Adds the response to the request for `asked`, which holds a prefix of the requested rows.
+    /// Returns false and adds nothing if the response does not match the request.
     pub(crate) fn take(&mut self, asked: &MissingRows, answer: peer::RowsAre) -> bool {
         let (gets, scans) = (answer.gets.len(), answer.scans.len());
         let is_too_much = gets > asked.gets.len() || scans > asked.scans.len();
@@ -147,7 +149,7 @@ impl RemoteRows {
     }
 }
 
-/// The fetched rows as a reader sees them. Notes what the reader did not find here.
+/// The fetched rows as a view. Records the rows that the reader needed but did not find.
 struct RowsView<'a> {
     rows: &'a RemoteRows,
     missing: Mutex<MissingRows>,
@@ -224,7 +226,7 @@ mod tests {
         }
     }
 
-    /// What a read from another node cost.
+    /// The cost of a remote read.
     struct Cost {
         questions: usize,
         bytes: usize,
@@ -276,9 +278,9 @@ mod tests {
         Table((0..ranges * rows).map(row).collect())
     }
 
-    /// Another node reads the same rows as the member itself, with few questions.
+    /// A remote read returns the same rows as a local one, in few requests.
     #[test]
-    fn a_remote_read_sees_what_a_local_read_sees() {
+    fn remote_read_matches_local_read() {
         let table = table(3_000);
         let all = |view: &dyn View| -> Vec<Bytes> {
             let rows = view.scan(b"key-", b"key-~");
@@ -287,7 +289,7 @@ mod tests {
         let (seen, cost) = read_remotely(&table, all);
         assert_eq!(seen, all(&table));
         assert!(cost.questions <= 4, "{}", cost.questions);
-        // One row names the next.
+        // Each row determines the next key.
         let chain = |view: &dyn View| -> Option<Bytes> {
             let mut key = Bytes::from_static(b"key-000001");
             for step in 0..4 {
@@ -301,7 +303,7 @@ mod tests {
         let none = |view: &dyn View| view.get(b"other").unwrap();
         let (seen, cost) = read_remotely(&table, none);
         assert_eq!((seen, cost.questions), (None, 1));
-        // Many ranges at once, and leaps within one.
+        // Many ranges at once, and skips within one.
         let many = |view: &dyn View| -> Vec<Option<Bytes>> {
             let first = |number: u32| {
                 let from = format!("key-{number:06}");
@@ -315,7 +317,8 @@ mod tests {
         assert!(cost.questions <= 3, "{}", cost.questions);
     }
 
-    /// The parts of the largest upload come in messages of about 1 MiB, and nearly nothing comes twice.
+    /// The parts of the largest upload arrive in messages of about 1 MiB, and almost nothing is
+    /// sent twice.
     #[test]
     fn ten_thousand_parts_come_in_bounded_messages() {
         const ROW: usize = 1_200;
@@ -328,9 +331,9 @@ mod tests {
         assert!(cost.questions <= 17, "{}", cost.questions);
     }
 
-    /// Thousands of single rows are answered in several messages, too.
+    /// Thousands of point lookups are also split across several messages.
     #[test]
-    fn gets_that_do_not_fit_come_with_the_next_answer() {
+    fn gets_that_do_not_fit_arrive_in_the_next_response() {
         let table = ranges(1, 3_000, 1_000);
         let each = |view: &dyn View| {
             let keys = table.0.keys();
@@ -346,12 +349,13 @@ mod tests {
         assert!(cost.questions <= 4, "{}", cost.questions);
     }
 
-    /// A page over all vshards needs few questions, however long its rows are: each answer has rows of every vshard.
+    /// A page over all shards needs few requests, however long its rows are, because each response
+    /// has rows from every shard.
     #[test]
-    fn a_page_over_many_vshards_gets_rows_of_each() {
+    fn page_over_many_shards_gets_rows_from_each() {
         for (row, most) in [(100, 2), (2_000, 12), (33_000, 100)] {
             let table = ranges(256, 100, row);
-            // The first thousand of all, as a merge takes them.
+            // The first thousand rows overall, as a merge would consume them.
             let page = |view: &dyn View| -> Vec<Bytes> {
                 let mut scans: Vec<_> = (0..256)
                     .map(|range| {
@@ -374,9 +378,9 @@ mod tests {
         }
     }
 
-    /// A prefix that a listing skips costs one question at most, not one for each vshard.
+    /// A prefix that a listing skips costs at most one request, not one per shard.
     #[test]
-    fn leaps_over_large_prefixes_come_to_an_end() {
+    fn skipping_large_prefixes_takes_a_bounded_number_of_requests() {
         let table = ranges(32, 32 * 100, 300);
         let leaps = |view: &dyn View| -> Vec<Bytes> {
             let of_range = |range: u32| {

@@ -1,17 +1,20 @@
-//! Sessions: a command that is sent twice is done once.
+//! Sessions: a command that is sent twice is applied once.
 //!
-//! A node opens a session in each group by an entry, whose index is the session's id. Every command carries (session,
-//! sequence, lowest open sequence). The group's state keeps the results of open sequences, so a command that is sent again
-//! gets the result of the first time. This file hands out the sequences.
+//! A node opens a session in each group with an entry, whose index is the session's ID. Every
+//! command carries (session, sequence, lowest open sequence). The group's state keeps the results
+//! of open sequences, so a resent command gets its original result. This file allocates the
+//! sequences.
 //!
 //! ```text
 //!   closed | lowest .......... open or closed, any mix .......... next
 //!          |<------------------ at most 4,096 ----------------->|
 //! ```
 //! Always true:
-//! * a sequence is handed out once;
-//! * `lowest` never passes an open sequence, so the group forgets no result that may still be asked for;
-//! * a sequence is at most 4,096 above the lowest open one. Commands wait for that, which bounds the results that are kept.
+//! * a sequence is allocated once;
+//! * `lowest` never passes an open sequence, so the group forgets no result that may still be
+//!   requested;
+//! * a sequence is at most 4,096 above the lowest open one. Commands wait for that, which bounds
+//!   the number of stored results.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,7 +46,8 @@ impl Window {
         self.open.first().copied().unwrap_or(self.next)
     }
 
-    /// Returns whether the lowest open sequence has risen: then a command that waits may go on.
+    /// Returns whether the lowest open sequence has increased, in which case a waiting command may
+    /// proceed.
     fn close(&mut self, sequence: u64) -> bool {
         let before = self.lowest();
         let was_open = self.open.remove(&sequence);
@@ -61,7 +65,7 @@ pub(crate) struct Session {
     moved: Notify,
 }
 
-/// An open sequence. Dropping it closes it: nobody asks for its result again.
+/// An open sequence. Dropping it closes it, after which its result is never requested again.
 #[derive(Debug)]
 pub(crate) struct Sequence {
     session: Arc<Session>,
@@ -86,7 +90,7 @@ impl Session {
         loop {
             let moved = self.moved.notified();
             tokio::pin!(moved);
-            // Before the look: a notification in between is not missed.
+            // Register before checking, so that a notification in between is not missed.
             moved.as_mut().enable();
             let taken = self.window.lock().take();
             if let Some(number) = taken {
@@ -101,7 +105,7 @@ impl Session {
 }
 
 impl Sequence {
-    /// What a command that is sent now carries.
+    /// The session fields for a command that is sent now.
     pub(crate) fn command(&self) -> minikv_proto::entry::Command {
         minikv_proto::entry::Command {
             session: self.session.id,

@@ -12,7 +12,8 @@ pub struct JobError {
 }
 
 impl JobError {
-    /// An error that a healthy cluster has at times, such as a leader change. It is reported only if it lasts.
+    /// An error that a healthy cluster has occasionally, such as a leader change. It is reported
+    /// only if it persists.
     pub fn transient(cause: impl Display) -> JobError {
         JobError {
             message: cause.to_string(),
@@ -33,7 +34,7 @@ impl From<KvError> for JobError {
     fn from(error: KvError) -> JobError {
         match error {
             KvError::Damaged(_) | KvError::NoRoom(_) => JobError::persistent(error),
-            // A background job is refused when it loses a race with a client or with another node.
+            // A background job is rejected when it loses a race with a client or with another node.
             KvError::Refused(_)
             | KvError::Unavailable(_)
             | KvError::SlowDown(_)

@@ -1,9 +1,11 @@
 //! Decides when a job counts as failing, and when that is logged. Pure: the caller passes the time.
 //!
 //! Always true:
-//! * a persistent error makes a job failing at once; transient errors only after `MIN_ATTEMPTS` in a row that span `MIN_DURATION`;
-//! * one success ends that;
-//! * a job is warned about at most once in `WARNING_INTERVAL`, even if it alternates between errors and successes.
+//! * a persistent error marks a job as failing immediately; transient errors do so only after
+//!   `MIN_ATTEMPTS` in a row that span `MIN_DURATION`;
+//! * one success clears that;
+//! * a job causes at most one warning per `WARNING_INTERVAL`, even if it alternates between errors
+//!   and successes.
 
 use std::time::Duration;
 

@@ -1,12 +1,13 @@
-//! Wakes readers of the feed when there is something new. One look-out for each node, however many readers wait.
+//! Wakes readers of the change feed when there are new changes. Each node runs one watcher, however
+//! many readers are waiting.
 //!
 //! ```text
-//!   a group with a member here ── has applied more ──┐
-//!   a group on other nodes ────── every 100 ms ──────┴──> does its feed end elsewhere? ──> all readers look
+//!   a group with a local replica ── applied an entry ──┐
+//!   a remote group ──────────────── every 100 ms ──────┴──> has the end of its feed moved? ──> wake all readers
 //! ```
 //! Always true:
-//! * a change that a reader did not see before it began to wait wakes it;
-//! * without readers nothing looks.
+//! * a reader is woken by any change that it did not see before it started waiting;
+//! * nothing is polled while there are no readers.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -21,14 +22,15 @@ use crate::env::{clock, task};
 use crate::ids::GroupId;
 use crate::state::read;
 
-/// Between two looks at a group that no member here tells of.
+/// The polling interval for a group without a local replica.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// Readers are woken at most once in this time by each group.
+/// Each group wakes readers at most once in this time.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
-/// A member that was cut off or removed applies nothing more, and does not know it. So the others are asked now and then.
+/// A partitioned or removed replica stops applying entries without knowing it, so the other
+/// replicas are queried periodically.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Of a node.
+/// A node's watcher of the change feed.
 #[derive(Default)]
 pub(crate) struct LookOut {
     /// Every reader has a clone.
@@ -36,7 +38,8 @@ pub(crate) struct LookOut {
     is_running: Mutex<bool>,
 }
 
-/// No `watch` channel: that wakes its receivers in a random order, and a simulation could not be repeated.
+/// Not a `watch` channel, which wakes its receivers in a random order and would make simulations
+/// nondeterministic.
 #[derive(Default)]
 struct News {
     count: AtomicU64,
@@ -57,9 +60,9 @@ pub struct Changed {
 }
 
 impl Changed {
-    /// Returns when there may be changes that came since this last returned, or since it was made.
+    /// Returns when there may be new changes since this last returned, or since it was created.
     pub async fn wait(&mut self) {
-        // Made before the count is read, so that no news falls between them.
+        // Register before reading the count, so that no notification is missed in between.
         let more = self.news.more.notified();
         if self.news.count.load(Ordering::SeqCst) == self.seen {
             more.await;
@@ -69,10 +72,12 @@ impl Changed {
 }
 
 impl Kv {
-    /// Wakes a reader of `changes`. To be made before the first page is read; then wait whenever a page says that there is no more.
+    /// Creates a notifier for a reader of `changes`. Create it before reading the first page, then
+    /// wait on it whenever a page reports no more changes.
     pub fn changed(&self) -> Changed {
         let look_out = &self.inner.look_out;
-        // Before looking whether somebody looks out: who wants to end counts the readers first.
+        // Clone before checking whether a watcher is running, because a watcher counts the readers
+        // before it exits.
         let news = look_out.news.clone();
         let seen = news.count.load(Ordering::SeqCst);
         let mut is_running = look_out.is_running.lock();
@@ -85,7 +90,8 @@ impl Kv {
 }
 
 impl LookOut {
-    /// Whether nobody waits any more. Then this look-out must end: the next reader begins another one.
+    /// Whether no readers remain. If so, this watcher must exit, and the next reader starts a new
+    /// one.
     fn ends(&self) -> bool {
         let mut is_running = self.is_running.lock();
         *is_running = Arc::strong_count(&self.news) > 1;
@@ -94,13 +100,13 @@ impl LookOut {
 }
 
 impl Drop for LookOut {
-    /// The node is stopping: the next page of each reader says so.
+    /// The node is stopping. Each reader finds that out from its next page.
     fn drop(&mut self) {
         self.news.tell();
     }
 }
 
-/// Looks at all groups until nobody waits any more.
+/// Watches all groups until no readers remain.
 async fn run(kv: Weak<Inner>) {
     let mut groups = groups_of(&kv);
     while let Some(known) = groups {
@@ -115,13 +121,14 @@ async fn run(kv: Weak<Inner>) {
     }
 }
 
-/// `None`: nobody waits any more, and the next reader begins anew. Or the node has stopped.
+/// Returns `None` if the node has stopped, or if no readers remain, in which case the next reader
+/// starts a new watcher.
 fn groups_of(kv: &Weak<Inner>) -> Option<Vec<GroupId>> {
     let kv = kv.upgrade().filter(|kv| !kv.look_out.ends())?;
     Some(kv.router.map().groups().collect())
 }
 
-/// Returns when it is no longer these groups that are to be looked at.
+/// Returns when the set of groups to watch has changed.
 async fn other_groups(kv: &Weak<Inner>, known: &[GroupId]) -> Option<Vec<GroupId>> {
     loop {
         clock::sleep(CONFIRM_INTERVAL).await;
@@ -132,7 +139,7 @@ async fn other_groups(kv: &Weak<Inner>, known: &[GroupId]) -> Option<Vec<GroupId
     }
 }
 
-/// Tells readers whenever the feed of one group has another end.
+/// Notifies readers whenever the end of one group's feed moves.
 async fn look_out(kv: Weak<Inner>, id: GroupId) {
     let (mut known, mut applied, mut sure_at) = (None, 0, clock::now());
     loop {
@@ -156,7 +163,7 @@ async fn look_out(kv: Weak<Inner>, id: GroupId) {
                 group.query(read::end_of_feed).await
             }
         };
-        // Without an answer, readers go on waiting: they would not get one either.
+        // If the query failed, readers keep waiting, because their reads would fail too.
         if let Ok(end) = end
             && end != known
         {
@@ -165,7 +172,7 @@ async fn look_out(kv: Weak<Inner>, id: GroupId) {
             kv.look_out.news.tell();
         }
         let more = group.replica.applies_more_than(applied);
-        // Nothing is applied here if the group lies on other nodes.
+        // Nothing is applied locally for a remote group.
         _ = clock::timeout(LOOK_INTERVAL, more).await;
         drop(group);
         clock::sleep_until(looked_at + SHORTEST_PAUSE).await;

@@ -1,15 +1,18 @@
-//! The feed of changes over all groups: pages that go on from a token, on any node.
+//! The change feed over all groups: pages that resume from a token, on any node.
 //!
 //! ```text
 //!   feed_now ──> token ──> changes ──> page, next token ──> changes ──> ... nothing more: wait (`changed`)
-//!       list the keys meanwhile: what the list lacks comes after the token
+//!       list the keys meanwhile: any change that the listing misses comes after the token
 //! ```
 //! Always true:
-//! * the changes of a key come in their order, each at least once. Keys of different groups are in no order;
-//! * nothing after a token is missing from the pages that follow it. If something is gone, the answer is `TooOld`;
-//! * a group that cannot be read holds up the changes of others by a few seconds a page, and no longer.
+//! * the changes of a key are delivered in sequence, each at least once. Changes in different
+//!   groups are unordered;
+//! * no change after a token is missing from the pages that follow it. If one has been discarded,
+//!   the result is `TooOld`;
+//! * an unreadable group delays the changes of other groups by at most a few seconds per page.
 //!
-//! Elsewhere: what the groups keep (`state::changes`), reading one of them (`read::changes`), how readers learn of news (`changed`).
+//! Elsewhere: what the groups keep (`state::changes`), reading one of them (`read::changes`),
+//! notifying readers (`changed`).
 
 use futures::future::{join_all, try_join_all};
 use minikv_proto::entry as wire;
@@ -23,12 +26,13 @@ use crate::state::entry::Body;
 use crate::state::read::{self, FeedPage, FeedRead};
 use crate::types::{ChangeFilter, ChangesError, ChangesPage, FeedPosition, FeedToken, KvError};
 
-/// Changes that each group keeps at least.
+/// The minimum number of changes that each group keeps.
 const KEPT: u64 = 100_000;
 
 impl Kv {
-    /// A token of this moment: every change that is acknowledged from now on comes after it. The groups keep their changes from the first
-    /// call on. `Refused(Unsupported)`: the cluster version is too old, and the error names the command that raises it.
+    /// A token for the current position: every change acknowledged from now on comes after it. The
+    /// groups start recording changes at the first call. Returns `Refused(Unsupported)`, naming the
+    /// command that raises the cluster version, if that version is too old.
     pub async fn feed_now(&self) -> Result<FeedToken, KvError> {
         let groups = self.router().data_groups()?;
         let ends = groups.iter().map(|group| self.end_of_feed(group));
@@ -46,7 +50,7 @@ impl Kv {
         }
         self.begin_feed(group).await?;
         let end = group.query(read::end_of_feed).await?;
-        end.ok_or_else(|| KvError::Unavailable(format!("{} keeps no changes yet", group.id)))
+        end.ok_or_else(|| KvError::Unavailable(format!("{} is not recording changes yet", group.id)))
     }
 
     async fn begin_feed(&self, group: &Group) -> Result<(), KvError> {
@@ -56,7 +60,8 @@ impl Kv {
         keep_changes(group, record_uncovered).await
     }
 
-    /// Changes after a token. `limit` is shared out evenly among the groups, and each has one at least.
+    /// Changes after a token. `limit` is divided evenly among the groups, with at least one for
+    /// each.
     pub async fn changes(
         &self,
         after: &FeedToken,
@@ -126,12 +131,13 @@ async fn changes_of(
     let look = |view: &dyn View| read::changes(view, group.id, from, filter, most);
     let mut found = group.query_stale(look).await?;
     if found == FeedRead::Behind {
-        // The token comes from a node whose copy is ahead of the one here.
+        // The token comes from a node whose replica is ahead of the local one.
         found = group.query(look).await?;
     }
     match found {
         FeedRead::Page(page) => Ok(page),
-        // Behind: the store was restored from an older copy, or the token is of another store.
+        // `Behind` means that the store was restored from an older copy, or that the token is from
+        // another store.
         FeedRead::TooOld | FeedRead::Behind => Err(ChangesError::TooOld),
     }
 }

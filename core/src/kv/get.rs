@@ -19,8 +19,9 @@ use crate::types::content::Content;
 use crate::types::{ByteRange, ContentStream, KvError, Part, Refusal, Version, VersionSelector};
 
 impl Kv {
-    /// The bytes `range` of a version, verified. The range must lie within `0..size`. Memory stays bounded. While the stream
-    /// lives, the bytes that it still has to read are not released. An error ends it: the connection must be reset.
+    /// Streams the verified bytes in `range` of a version, in bounded memory. The range must be
+    /// within `0..size`. The data that the stream has yet to read is not released while it exists.
+    /// An error ends the stream, and the connection must then be reset.
     pub fn content(&self, version: &Version, range: ByteRange) -> ContentStream {
         let (kv, version) = (self.clone(), Arc::new(version.clone()));
         let begun = async move {
@@ -43,8 +44,9 @@ impl Kv {
         stream::once(begun).try_flatten().boxed()
     }
 
-    /// The whole content of an empty or inline version, verified. `None`: it has chunks or parts, use `content`.
-    /// `Refused(NoSuchVersion)`: it was overwritten or deleted since it was looked up. Look again.
+    /// The whole verified content of an empty or inline version. Returns `None` if it has chunks or
+    /// parts; use `content` for those. `Refused(NoSuchVersion)` means that it was overwritten or
+    /// deleted after the lookup, so look it up again.
     pub async fn inline_content(&self, version: &Version) -> Result<Option<Bytes>, KvError> {
         match &version.content {
             Content::Empty => Ok(Some(Bytes::new())),
@@ -61,7 +63,8 @@ impl Kv {
                     && group.peers.is_some()
                     && self.still_exists(version).await?
                 {
-                    // This member's state came in a snapshot from a member whose copy of these bytes was damaged.
+                    // This replica's state came in a snapshot from a replica whose copy of this
+                    // data was damaged.
                     read = get::inline_from_peer(&group, *payload, *offset, *len, *crc64).await;
                 }
                 match read {
@@ -73,7 +76,7 @@ impl Kv {
         }
     }
 
-    /// The parts of a version that was uploaded in parts, in order. Empty for others.
+    /// The parts of a multipart version, in ascending order. Empty for other versions.
     pub async fn version_parts(&self, version: &Version) -> Result<Vec<Part>, KvError> {
         let Content::Upload { upload, parts } = &version.content else {
             return Ok(Vec::new());
@@ -90,7 +93,7 @@ impl Kv {
         }
     }
 
-    /// Where the bytes of a range are.
+    /// Where the bytes of a range are stored.
     async fn extents(
         &self,
         group: &Group,
@@ -127,7 +130,7 @@ impl Kv {
         }
     }
 
-    /// A version that exists, but whose bytes are not on this node.
+    /// The error for a version that exists but whose data is not on this node.
     async fn missing_bytes(&self, version: &Version, item: Item) -> KvError {
         let route = match self.router().route(version.bucket, &version.key) {
             Ok(route) => route,
@@ -140,7 +143,7 @@ impl Kv {
                     ReadItemError::Absent(item) => self.report_missing(version, &item),
                 }
             }
-            // The other members were asked already.
+            // The other replicas have already been tried.
             item => self.report_missing(version, &item),
         }
     }

@@ -1,15 +1,17 @@
 //! Simulations: virtual time, one thread, seeded randomness, simulated disks and network, and nodes that can be
 //! killed and paused.
 //!
-//! A thread-local says whether a simulation runs on this thread. Clock, tasks and randomness ask it on every call.
-//! Each thread has at most one simulation, and tests on other threads are not affected.
+//! A thread-local records whether a simulation is running on this thread. Clock, tasks and
+//! randomness check it on every call. Each thread has at most one simulation, and tests on other
+//! threads are not affected.
 //!
 //! Always true:
 //! * the same seed and the same code give the same trace, poll for poll, in any process;
-//! * a task that panicked fails the run, unless somebody joined it;
-//! * virtual time moves only when no task can run.
+//! * a task that panicked fails the run, unless it was joined;
+//! * virtual time advances only when no task can run.
 //!
-//! Elsewhere: the tasks of one node (`scope`), what a crash leaves on disk (`disk`), what happens to messages (`net`).
+//! Elsewhere: the tasks of one node (`scope`), what a crash leaves on disk (`disk`), what happens
+//! to messages (`net`).
 
 mod disk;
 mod net;

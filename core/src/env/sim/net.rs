@@ -1,13 +1,15 @@
-//! The simulated network: each message is delayed, lost or duplicated on its own.
+//! The simulated network: each message is independently delayed, lost or duplicated.
 //!
 //! ```text
 //!   node 1 ── send ──> lost? duplicated? ── delay, perhaps a long one ──> inbox of node 2, by time ── cut? ── receive
 //! ```
 //! Always true:
-//! * lanes mean nothing here: each message may overtake any other;
-//! * the same seed and the same messages give the same deliveries: the network has random numbers of its own;
-//! * a cut has one direction, and also drops messages that were sent before and arrive during the cut;
-//! * a message survives its sender, and reaches the node that listens when it arrives, also after a restart.
+//! * traffic classes are ignored: any message may overtake any other;
+//! * the same seed and the same messages give the same deliveries, because the network has its own
+//!   random number generator;
+//! * a cut is one-way, and also drops messages that were sent earlier and arrive during the cut;
+//! * a message outlives its sender and reaches whichever process is listening when it arrives, even
+//!   after a restart.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -27,13 +29,14 @@ use crate::env::net::{Lane, Net, NotSent};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NetworkConditions {
-    /// The shortest and the longest, evenly distributed.
+    /// The minimum and maximum delay, uniformly distributed.
     pub delay: (Duration, Duration),
-    /// So many of a million messages are lost.
+    /// Lost messages per million.
     pub lost: u32,
-    /// So many of a million messages arrive twice.
+    /// Duplicated messages per million.
     pub doubled: u32,
-    /// So many of a million messages (or second copies) take up to `stray_for`: longer than any sender waits.
+    /// Messages (or duplicates) per million that take up to `stray_for`, which is longer than any
+    /// sender waits.
     pub strays: u32,
     pub stray_for: Duration,
 }
@@ -61,9 +64,9 @@ pub struct SentMessage<'a> {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Delivery {
-    /// By the network's conditions.
+    /// Delivered according to the network's conditions.
     Normal,
-    /// Not delivered. The test may send the message on later (`deliver`).
+    /// Not delivered. The test may forward the message later (`deliver`).
     Held,
 }
 
@@ -121,7 +124,8 @@ impl SimNet {
         }
     }
 
-    /// The connection of node `node`. After a restart the new connection gets the messages that are still on their way.
+    /// The connection of node `node`. After a restart, the new connection receives the messages
+    /// that are still in flight.
     pub fn of(&self, node: u64) -> Arc<dyn Net> {
         let mut state = self.shared.state.lock();
         let inbox = state.listeners.entry(node).or_default().clone();
@@ -146,7 +150,7 @@ impl SimNet {
         self.shared.state.lock().cuts.clear();
     }
 
-    /// Sends on a message that was held.
+    /// Forwards a message that was held.
     pub fn deliver(&self, from: u64, to: u64, message: Bytes) {
         self.shared.state.lock().deliver(from, to, message);
     }
@@ -243,7 +247,7 @@ impl Net for Port {
                         }
                     }
                     Err(Some(at)) => {
-                        // By the clock of the simulation, because that of a node may drift.
+                        // Use the simulation's clock, because a node's clock may drift.
                         let wait = Duration::from_nanos(at - now().min(at));
                         let arrived = SimRuntime::sleep(wait);
                         let arrived = std::pin::pin!(arrived);

@@ -1,12 +1,14 @@
 //! A scope: the tasks of one simulated process, which can be killed and paused together.
 //!
-//! Every task that a task of the scope spawns belongs to it, too, also openraft's.
-//! `kill` is a SIGKILL: it drops all futures of the scope at once, in the order in which they were spawned.
+//! Every task spawned by a task of the scope also belongs to it, including openraft's.
+//! `kill` is a SIGKILL: it drops all futures of the scope at once, in the order in which they were
+//! spawned.
 //! `pause` is a SIGSTOP: no task of the scope runs until `resume`, but time passes for its timers.
 //!
 //! Always true:
-//! * after `kill` returned, no task of the scope is polled again. A task that called `kill` itself ends with that poll;
-//! * a dropped task loses its timers, and whoever joins it gets `Cancelled`;
+//! * after `kill` has returned, no task of the scope is polled again. A task that called `kill`
+//!   itself ends with that poll;
+//! * a dropped task loses its timers, and joining it returns `Cancelled`;
 //! * a task that is spawned into a killed scope never runs;
 //! * the clocks of a scope may drift. Its timers drift with them.
 
@@ -40,7 +42,7 @@ pub struct Scope {
 struct Shared {
     name: String,
     wall_offset_ms: AtomicI64,
-    /// Millionths by which its clocks are too fast.
+    /// How fast its clocks run, in parts per million.
     drift: AtomicI64,
     members: Mutex<Members>,
 }
@@ -49,7 +51,7 @@ struct Shared {
 struct Members {
     killed: bool,
     paused: bool,
-    /// Tasks that were woken during a pause, in order.
+    /// Tasks that were woken during a pause, oldest first.
     held: Vec<Waker>,
     next: u64,
     tasks: BTreeMap<u64, Arc<Slot>>,
@@ -104,7 +106,7 @@ impl Scope {
         work()
     }
 
-    /// Drops all tasks of this scope at once. No task runs in it afterwards.
+    /// Drops all tasks of this scope at once. No task runs in it afterward.
     pub fn kill(&self) {
         let (tasks, entered, held) = {
             let mut members = self.shared.members.lock();
@@ -139,8 +141,8 @@ impl Scope {
         }
     }
 
-    /// Makes its clocks too fast by so many millionths. Call it before any task runs here, because a clock must never
-    /// go back.
+    /// Makes its clocks run fast by this many parts per million. Call it before any task runs here,
+    /// because a clock must never go backward.
     pub fn set_drift(&self, millionths: i32) {
         self.shared
             .drift
@@ -174,8 +176,8 @@ impl Shared {
     }
 }
 
-/// Calls `work` outside any scope, by the clocks of the simulation. It gets the name of the scope that is being
-/// polled, or an empty one.
+/// Calls `work` outside any scope, with the simulation's clocks. `work` receives the name of the
+/// scope being polled, or an empty string.
 pub fn outside_scopes<T>(work: impl FnOnce(&str) -> T) -> T {
     let scope = CURRENT.with_borrow(Clone::clone);
     let _current = Current::set(None);
@@ -189,7 +191,7 @@ pub(in crate::env) fn local_time(world: Duration) -> Duration {
     scaled(world, |nanos, rate| nanos * rate / MILLION)
 }
 
-/// Simulated time during which so much passes on the clocks of the current scope.
+/// The simulated time in which `local` passes on the clocks of the current scope.
 pub(in crate::env) fn world_time(local: Duration) -> Duration {
     // Rounded up: a sleep never ends early.
     scaled(local, |nanos, rate| (nanos * MILLION).div_ceil(rate))
@@ -236,13 +238,14 @@ impl Current {
 
 impl Drop for Current {
     fn drop(&mut self) {
-        // This may be the last reference to the scope, and what is dropped with it may ask for the current scope.
+        // This may be the last reference to the scope, and destructors that run with it may access
+        // the current scope.
         let leaving = CURRENT.replace(self.0.take());
         drop(leaving);
     }
 }
 
-/// What [`Scope::enter`] returns.
+/// The future returned by [`Scope::enter`].
 #[must_use = "does nothing unless awaited"]
 #[derive(Debug)]
 pub struct Entered<F> {
@@ -314,7 +317,7 @@ enum State {
         future: BoxFuture<'static, ()>,
         waker: Option<Waker>,
     },
-    /// Being polled. `drop_after`: it was killed or aborted meanwhile.
+    /// Being polled. `drop_after` is set if it was killed or aborted during the poll.
     Polled {
         drop_after: bool,
     },
@@ -451,7 +454,7 @@ impl Future for Task {
 }
 
 impl Drop for Task {
-    /// The runtime ends. The future is dropped even if handles keep the slot.
+    /// The runtime is shutting down. Drop the future even if handles still hold the slot.
     fn drop(&mut self) {
         self.0.drop_future();
     }

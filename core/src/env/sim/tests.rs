@@ -74,9 +74,9 @@ async fn busy_world() -> Vec<u64> {
     seen
 }
 
-/// A failure that a seed found must occur again with the same seed, or nobody can fix it.
+/// A failure must be reproducible from its seed, or it cannot be fixed.
 #[test]
-fn the_same_seed_gives_the_same_world_poll_for_poll() {
+fn same_seed_gives_the_same_trace() {
     for seed in 0..4 {
         let (first, first_trace) = run_traced(seed, busy_world());
         let (second, second_trace) = run_traced(seed, busy_world());
@@ -85,13 +85,13 @@ fn the_same_seed_gives_the_same_world_poll_for_poll() {
             .iter()
             .zip(&second_trace)
             .position(|(a, b)| a != b);
-        assert_eq!(differs, None, "the traces part");
+        assert_eq!(differs, None, "the traces diverge");
         assert_eq!((first, first_trace.len()), (second, second_trace.len()));
     }
     assert_ne!(
         run(1, busy_world()),
         run(2, busy_world()),
-        "another seed is another world"
+        "different seeds give different runs"
     );
 }
 
@@ -133,7 +133,7 @@ fn another_process_sees_the_same_world_without_starting_threads() {
 }
 
 #[test]
-fn shuffled_worlds_run_in_another_order_and_repeat_it() {
+fn shuffled_runs_use_a_different_but_reproducible_order() {
     let order = |sim: Sim| {
         let (order, _) = sim.run(async {
             let order = Arc::new(Mutex::new(Vec::new()));
@@ -216,7 +216,7 @@ fn killing_a_scope_drops_all_its_tasks_and_their_timers() {
 
 /// Nodes share a network. It must not die with one of them, and their tasks must stay apart.
 #[test]
-fn a_kill_leaves_other_scopes_alone() {
+fn kill_does_not_affect_other_scopes() {
     run(2, async {
         let (a, b) = (Scope::new("a"), Scope::new("b"));
         let (to_b, mut from_a) = tokio::sync::mpsc::channel::<u32>(1);
@@ -239,7 +239,7 @@ fn a_kill_leaves_other_scopes_alone() {
 }
 
 #[test]
-fn a_node_may_kill_itself_and_what_it_holds_is_dropped_then() {
+fn node_can_kill_itself_and_its_state_is_dropped() {
     run(3, async {
         let node = Scope::new("node");
         let dropped = Arc::new(AtomicU64::new(0));
@@ -260,7 +260,7 @@ fn a_node_may_kill_itself_and_what_it_holds_is_dropped_then() {
 
 /// A test calls into a node. When the node dies, the call ends.
 #[test]
-fn a_call_entered_into_a_scope_ends_with_it() {
+fn call_entered_into_a_scope_ends_when_it_is_killed() {
     run(4, async {
         let node = Scope::new("node");
         assert_eq!(
@@ -283,7 +283,7 @@ fn a_call_entered_into_a_scope_ends_with_it() {
 
 /// Destructors run while a node dies. Tasks that they spawn must die too.
 #[test]
-fn what_a_drop_spawns_during_a_kill_never_runs() {
+fn task_spawned_by_a_destructor_during_a_kill_never_runs() {
     struct SpawnsWhenDropped(Arc<AtomicBool>);
     impl Drop for SpawnsWhenDropped {
         fn drop(&mut self) {
@@ -309,7 +309,7 @@ fn what_a_drop_spawns_during_a_kill_never_runs() {
 }
 
 #[test]
-fn an_aborted_task_is_dropped_at_once() {
+fn aborted_task_is_dropped_immediately() {
     run(6, async {
         let dropped = Arc::new(AtomicU64::new(0));
         let tally = Tally(dropped.clone());
@@ -325,7 +325,7 @@ fn an_aborted_task_is_dropped_at_once() {
 }
 
 #[test]
-fn virtual_time_costs_no_real_time_and_timeouts_keep_it() {
+fn virtual_time_takes_no_real_time_and_drives_timeouts() {
     run(7, async {
         let start = clock::now();
         let wall = clock::wall_ms();
@@ -345,7 +345,7 @@ fn virtual_time_costs_no_real_time_and_timeouts_keep_it() {
         clock::sleep_until(deadline).await;
         assert_eq!(clock::now(), deadline);
         clock::sleep_until(start).await;
-        assert_eq!(clock::now(), deadline, "what has passed is not waited for");
+        assert_eq!(clock::now(), deadline, "a past deadline does not wait");
         assert!(clock::sleep(Duration::MAX).now_or_never().is_none());
     });
 }
@@ -367,7 +367,7 @@ fn wall_clocks_of_nodes_can_differ() {
 }
 
 #[test]
-fn a_panic_goes_to_whoever_joins() {
+fn panic_is_returned_to_the_joining_task() {
     run(9, async {
         let handle = task::spawn(async { panic!("as planned") });
         assert_eq!(handle.await, Err(JoinError::Panic("as planned".to_owned())));
@@ -376,16 +376,16 @@ fn a_panic_goes_to_whoever_joins() {
 
 /// Without this a broken invariant in a background task would go unnoticed.
 #[test]
-#[should_panic(expected = "nobody listens")]
-fn a_panic_nobody_joins_fails_the_run() {
+#[should_panic(expected = "never joined")]
+fn unjoined_panic_fails_the_run() {
     run(10, async {
-        let _kept = task::spawn(async { panic!("nobody listens") });
+        let _kept = task::spawn(async { panic!("never joined") });
         clock::sleep(MS).await;
     });
 }
 
 #[test]
-fn the_thread_is_real_again_after_a_run_even_one_that_failed() {
+fn thread_leaves_simulation_mode_even_after_a_failed_run() {
     let failed = std::panic::catch_unwind(|| run(11, async { panic!("as planned") }));
     assert!(failed.is_err());
     assert!(!active());

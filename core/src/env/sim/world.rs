@@ -15,7 +15,7 @@ use super::scope;
 const WALL_START_MS: i64 = 1_793_491_200_000;
 
 thread_local! {
-    // Apart from `WORLD`, so that `active` is a single load in production.
+    // Separate from `WORLD`, so that `active` is a single load in production.
     static ACTIVE: Cell<bool> = const { Cell::new(false) };
     static WORLD: RefCell<Option<World>> = const { RefCell::new(None) };
 }
@@ -23,7 +23,7 @@ thread_local! {
 struct World {
     seed: u64,
     rng: SmallRng,
-    /// Apart from `rng`, so that shuffling does not change the program's random numbers.
+    /// Separate from `rng`, so that shuffling does not change the program's random numbers.
     shuffle: Option<SmallRng>,
     wall_offset_ms: i64,
     panics: Vec<String>,
@@ -32,7 +32,7 @@ struct World {
 fn with_world<T>(ask: impl FnOnce(&mut World) -> T) -> T {
     WORLD.with_borrow_mut(|world| match world {
         Some(world) => ask(world),
-        None => panic!("no simulation runs on this thread"),
+        None => panic!("no simulation is running on this thread"),
     })
 }
 
@@ -69,7 +69,7 @@ pub(in crate::env) fn panicked(message: &str) {
     }
 }
 
-/// Somebody joined the task that panicked.
+/// Records that the task that panicked was joined.
 pub(in crate::env) fn heard_panic(message: &str) {
     if active() {
         with_world(|world| {
@@ -95,7 +95,7 @@ pub fn set_wall_offset_ms(offset: i64) {
     with_world(|world| world.wall_offset_ms = offset);
 }
 
-/// Takes the panics of tasks that nobody has joined so far. They do not fail the run then.
+/// Takes the panics of tasks that have not been joined so far, so that they do not fail the run.
 pub fn take_panics() -> Vec<String> {
     with_world(|world| std::mem::take(&mut world.panics))
 }
@@ -115,7 +115,7 @@ pub fn enter(seed: u64) -> Active {
 }
 
 fn enter_with(seed: u64, shuffled: bool) -> Active {
-    assert!(!active(), "a simulation already runs on this thread");
+    assert!(!active(), "a simulation is already running on this thread");
     let shuffle = shuffled.then(|| SmallRng::seed_from_u64(!seed));
     let world = World {
         seed,
@@ -132,7 +132,7 @@ fn enter_with(seed: u64, shuffled: bool) -> Active {
 impl Drop for Active {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // The seed repeats the failure.
+            // The seed reproduces the failure.
             eprintln!("the simulation had seed {}", with_world(|world| world.seed));
         }
         ACTIVE.set(false);
@@ -157,7 +157,8 @@ impl Sim {
         }
     }
 
-    /// Tasks overtake each other at random, by the seed. Otherwise they run in the order in which they were woken.
+    /// Reorders tasks randomly, based on the seed. Otherwise they run in the order in which they
+    /// were woken.
     pub fn shuffled(self) -> Sim {
         Sim {
             shuffled: true,
@@ -173,10 +174,10 @@ impl Sim {
         }
     }
 
-    /// Runs `future` until it is done. Tasks that are left are dropped then. Returns the trace, too.
+    /// Runs `future` to completion, then drops the remaining tasks. Also returns the trace.
     ///
     /// # Panics
-    /// If `future` panics, if a task panicked that nobody joined, or if all tasks wait for ever.
+    /// If `future` panics, if a task panicked and was never joined, or if all tasks wait forever.
     pub fn run<F: Future>(self, future: F) -> (F::Output, Vec<String>) {
         let active = enter_with(self.seed, self.shuffled);
         let mut runtime = SimRuntime::with_seed(self.seed);
@@ -199,7 +200,8 @@ pub fn run<F: Future>(seed: u64, future: F) -> F::Output {
     Sim::new(seed).run(future).0
 }
 
-/// As [`run`], with the trace: two runs of one seed must give the same.
+/// Like [`run`], but also returns the trace. Two runs with the same seed must produce the same
+/// trace.
 pub fn run_traced<F: Future>(seed: u64, future: F) -> (F::Output, Vec<String>) {
     Sim::new(seed).traced().run(future)
 }

@@ -1,4 +1,5 @@
-//! The simulated disk against the real one: the same random operations must give the same results.
+//! Differential test of the simulated disk against the real one: the same random operations must
+//! give the same results.
 
 #![allow(clippy::unwrap_used)]
 
@@ -118,7 +119,7 @@ impl Side {
 
 /// Recovery is tested on the simulated disk only. If that behaves unlike Linux, those tests prove nothing.
 #[test]
-fn both_disks_give_the_same_answers() {
+fn simulated_and_real_disk_give_the_same_results() {
     for seed in 0..60 {
         let dir = tempfile::tempdir().unwrap();
         let sim_disk = SimDisk::new(seed);

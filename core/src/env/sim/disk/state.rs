@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   write, create, set_len ...  -> cached   (what readers get)
-//!                               -> pending  (in order)
+//!                               -> pending  (oldest first)
 //!   sync_data, sync_dir            pending -> durable
 //! ```
 //! Always true:
@@ -28,7 +28,7 @@ pub(super) struct State {
     next_sequence: u64,
     next_node: u64,
     pub(super) capacity: u64,
-    /// Number of handles of each open file, which may have no name any more.
+    /// The number of handles on each open file, which may have been unlinked.
     pub(super) open: BTreeMap<u64, usize>,
     pub(super) locked: BTreeSet<u64>,
 }
@@ -45,7 +45,7 @@ pub(super) struct Inode {
 #[derive(Clone)]
 pub(super) struct Pending {
     pub(super) sequence: u64,
-    /// The sync for it has failed, so no later one makes it durable.
+    /// Its sync failed, so no later sync makes it durable.
     pub(super) lost: bool,
     pub(super) what: What,
 }
@@ -90,7 +90,7 @@ impl State {
         self.next_sequence += 1;
     }
 
-    /// All changes so far lie before this mark.
+    /// All changes so far precede this mark.
     pub(super) fn mark(&self) -> u64 {
         self.next_sequence
     }
@@ -262,7 +262,7 @@ impl State {
 
     // Bytes.
 
-    /// Pages that take room on this disk.
+    /// The number of pages that occupy space on this disk.
     pub(super) fn used_pages(&self) -> u64 {
         let named = self.cached.reachable();
         let counts =
@@ -278,7 +278,7 @@ impl State {
         (self.capacity / PAGE as u64).saturating_sub(self.used_pages())
     }
 
-    /// Writes as much as there is room for, and at most `max_pages` pages.
+    /// Writes as much as fits on the disk, and at most `max_pages` pages.
     pub(super) fn write(
         &mut self,
         file: u64,

@@ -42,22 +42,23 @@ impl State {
         }
     }
 
-    /// A sync of a file has failed: its changes stay readable, but no later sync makes them durable.
+    /// Records a failed sync of a file: its changes stay readable, but no later sync makes them
+    /// durable.
     pub(super) fn lose(&mut self, file: u64, mark: u64) {
         for pending in &mut self.pending {
-            // Not lengths: the file system writes its own metadata again.
+            // Lengths are not lost, because the file system retries writing its own metadata.
             pending.lost |= pending.sequence < mark
                 && pending.what.file() == Some(file)
                 && pending.what.page().is_some();
         }
     }
 
-    /// Makes the changes of names in a directory before `mark` durable.
+    /// Makes a directory's changes before `mark` durable.
     pub(super) fn sync_names(&mut self, dir: u64, mark: u64) {
         let mut kept = Vec::new();
         let mut synced: Vec<Change> = Vec::new();
-        // Backwards, because earlier changes of the same names must become durable, too: a rename from another
-        // directory needs the creation of its old name.
+        // Iterate backward, because earlier changes to the same names must also become durable: a
+        // rename from another directory depends on the creation of its old name.
         for pending in std::mem::take(&mut self.pending).into_iter().rev() {
             match pending.what {
                 What::Names(change)
@@ -123,7 +124,7 @@ impl State {
         });
     }
 
-    /// The page cache drops the pages that it takes for durable.
+    /// Drops the cached pages that the kernel considers clean.
     pub(super) fn drop_caches(&mut self) {
         let mut clean: BTreeMap<(u64, u64), bool> = BTreeMap::new();
         for pending in &self.pending {

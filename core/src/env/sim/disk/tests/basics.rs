@@ -1,9 +1,9 @@
-//! What any file system promises: bytes, names, room, locks.
+//! Basic file system behavior: data, names, space and locks.
 
 use super::*;
 
 #[test]
-fn bytes_come_back_over_page_borders_and_holes_are_zeros() {
+fn data_reads_back_across_page_boundaries_and_holes_are_zeros() {
     let disk = disk();
     let file = create(&disk, "/d/f");
     let bytes: Vec<u8> = (0..10_000_u32).map(|n| (n % 251) as u8).collect();
@@ -31,7 +31,7 @@ fn bytes_come_back_over_page_borders_and_holes_are_zeros() {
 }
 
 #[test]
-fn a_shortened_file_that_grows_again_shows_zeros() {
+fn truncated_file_that_grows_again_reads_zeros() {
     let disk = disk();
     let file = create(&disk, "/d/f");
     write(&file, 0, vec![b'x'; 2 * P]).unwrap();
@@ -110,7 +110,7 @@ fn names_obey_the_usual_rules() {
 
 /// Preallocated segments: writes into them change no metadata, and the part that was never written takes no memory.
 #[test]
-fn reserved_room_is_charged_at_once_and_needs_no_more() {
+fn preallocated_space_is_charged_once_at_allocation() {
     let disk = disk();
     disk.set_capacity(64 * P as u64);
     let file = create(&disk, "/d/f");
@@ -146,7 +146,7 @@ fn reserved_room_is_charged_at_once_and_needs_no_more() {
     assert_eq!(
         other.len().unwrap(),
         0,
-        "a refused allocation changes nothing"
+        "a failed allocation changes nothing"
     );
     assert_eq!(
         kind(write(&other, 0, vec![b'y'; 6 * P])),
@@ -155,13 +155,13 @@ fn reserved_room_is_charged_at_once_and_needs_no_more() {
     assert_eq!(
         other.len().unwrap(),
         4 * P as u64,
-        "what fitted was written"
+        "the part that fit was written"
     );
     env(&disk).remove("/d/f".as_ref()).unwrap();
     assert_eq!(
         kind(write(&other, 4 * P as u64, "z")),
         io::ErrorKind::StorageFull,
-        "an open file keeps its room"
+        "an open file keeps its space"
     );
     drop(file);
     write(&other, 4 * P as u64, "z").unwrap();
@@ -169,7 +169,7 @@ fn reserved_room_is_charged_at_once_and_needs_no_more() {
 }
 
 #[test]
-fn a_lock_is_held_by_one_process_and_dies_with_it() {
+fn lock_is_exclusive_and_released_when_the_process_dies() {
     let disk = disk();
     let fs = env(&disk);
     let held = fs.lock("/d/lock".as_ref()).unwrap();

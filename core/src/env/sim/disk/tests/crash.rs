@@ -4,7 +4,7 @@ use super::*;
 
 /// A process kill loses nothing that was written, but makes nothing durable either.
 #[test]
-fn a_kill_keeps_everything_written_and_a_power_cut_may_still_take_it() {
+fn unsynced_writes_survive_a_kill_but_not_a_power_cut() {
     let disk = disk();
     let file = durable_file(&disk);
     write(&file, 0, page(b'b')).unwrap();
@@ -35,7 +35,7 @@ fn a_kill_keeps_everything_written_and_a_power_cut_may_still_take_it() {
 }
 
 #[test]
-fn what_was_synced_survives_every_power_cut() {
+fn synced_data_survives_every_power_cut() {
     let disk = disk();
     let file = create(&disk, "/d/f");
     write(&file, 100, vec![b'x'; 3 * P]).unwrap();
@@ -62,7 +62,7 @@ fn what_was_synced_survives_every_power_cut() {
 
 /// Any subset of unsynced pages, and parts of them.
 #[test]
-fn a_power_cut_keeps_exactly_what_was_chosen() {
+fn power_cut_keeps_exactly_the_chosen_changes() {
     let disk = disk();
     disk.plant("/d/f", &[page(b'a'), page(b'a'), page(b'a')].concat())
         .unwrap();
@@ -122,7 +122,7 @@ fn a_power_cut_keeps_exactly_what_was_chosen() {
 
 /// The device may hold any version that a page had since the last sync.
 #[test]
-fn a_page_written_twice_may_be_left_in_between() {
+fn page_written_twice_may_keep_its_intermediate_version() {
     let disk = disk();
     let file = durable_file(&disk);
     write(&file, 0, "b").unwrap();
@@ -177,7 +177,7 @@ fn names_that_were_not_synced_may_vanish_or_stay() {
 
 /// After creating a directory the caller must sync its parents too.
 #[test]
-fn a_directory_that_was_not_synced_takes_its_files_with_it() {
+fn unsynced_directory_is_lost_with_its_files() {
     let disk = disk();
     env(&disk).create_dir_all("/d/a/b".as_ref()).unwrap();
     let file = create(&disk, "/d/a/b/f");
@@ -197,7 +197,7 @@ fn a_directory_that_was_not_synced_takes_its_files_with_it() {
 }
 
 #[test]
-fn a_rename_into_another_directory_never_leaves_two_names() {
+fn rename_into_another_directory_never_leaves_two_names() {
     let disk = disk();
     disk.plant_dir("/e").unwrap();
     disk.plant_dir("/g").unwrap();
@@ -220,7 +220,7 @@ fn a_rename_into_another_directory_never_leaves_two_names() {
 
 /// The length is metadata: pages may become durable without it, and it without them.
 #[test]
-fn a_grown_length_is_durable_only_with_a_sync() {
+fn increased_length_is_durable_only_after_a_sync() {
     let disk = disk();
     let file = durable_file(&disk);
     write(&file, P as u64, page(b'b')).unwrap();
@@ -262,7 +262,7 @@ fn a_grown_length_is_durable_only_with_a_sync() {
 
 /// One run of a workload gives all its crash states.
 #[test]
-fn recorded_states_are_those_a_crash_would_have_left() {
+fn recorded_states_match_real_crashes() {
     let workload = |disk: &SimDisk| {
         let file = create(disk, "/d/f");
         for n in 0..5 {
@@ -309,7 +309,7 @@ fn recorded_states_are_those_a_crash_would_have_left() {
 }
 
 #[test]
-fn equal_disks_have_equal_digests_however_they_came_about() {
+fn equal_disks_have_equal_digests_regardless_of_history() {
     let (one, two) = (disk(), disk());
     let file = create(&one, "/d/f");
     write(&file, 0, page(0)).unwrap();
@@ -330,7 +330,7 @@ fn equal_disks_have_equal_digests_however_they_came_about() {
 
 /// A file was renamed into a subdirectory and deleted there, with the subdirectory. Its old name must not come back.
 #[test]
-fn a_name_renamed_into_a_directory_that_is_gone_stays_gone() {
+fn file_renamed_into_a_deleted_directory_does_not_reappear() {
     let disk = disk();
     let fs = env(&disk);
     drop(durable_file(&disk));

@@ -4,7 +4,7 @@ use super::*;
 
 /// After a failed fsync the kernel marks the pages as clean, and the next fsync returns `Ok`.
 #[test]
-fn what_a_failed_sync_lost_stays_readable_and_no_later_sync_saves_it() {
+fn data_lost_by_a_failed_sync_stays_readable_but_never_durable() {
     let disk = disk();
     let file = durable_file(&disk);
     write(&file, 0, page(b'b')).unwrap();
@@ -47,7 +47,7 @@ fn what_a_failed_sync_lost_stays_readable_and_no_later_sync_saves_it() {
 }
 
 #[test]
-fn a_failed_sync_of_a_directory_loses_its_names() {
+fn failed_directory_sync_loses_its_entries() {
     let disk = disk();
     drop(create(&disk, "/d/f"));
     disk.fail_next(OpKind::SyncDir, Fault::Enospc);
@@ -105,7 +105,7 @@ fn operations_are_numbered_and_fail_where_planned() {
 }
 
 #[test]
-fn nothing_happens_from_the_crash_on() {
+fn operations_after_a_crash_have_no_effect() {
     for op in 0..4 {
         let disk = disk();
         let file = durable_file(&disk);
@@ -138,7 +138,7 @@ fn nothing_happens_from_the_crash_on() {
 
 /// A kill in the middle of a write leaves its first part.
 #[test]
-fn a_crash_within_a_write_leaves_its_first_pages() {
+fn crash_during_a_write_keeps_its_first_pages() {
     let disk = disk();
     let file = create(&disk, "/d/f");
     disk.crash_within(1, 2);
@@ -158,7 +158,7 @@ fn damage_is_silent_and_survives_everything() {
     disk.overwrite("/d/f", 4090, b"zzzzzz").unwrap();
     assert!(
         disk.overwrite("/d/f", 4095, b"zz").is_err(),
-        "only where there is something"
+        "cannot overwrite past the end of the file"
     );
     for disk in [
         &disk,
@@ -225,7 +225,7 @@ fn reads_and_writes_can_go_wrong_without_an_error() {
 }
 
 #[test]
-fn a_hanging_sync_continues_when_it_is_released() {
+fn hanging_sync_continues_when_released() {
     sim::run(1, async {
         let disk = disk();
         let file = durable_file(&disk);
@@ -263,7 +263,7 @@ fn a_hanging_sync_continues_when_it_is_released() {
 }
 
 #[test]
-fn after_a_crash_a_dead_process_can_be_left_waiting() {
+fn operations_can_hang_after_a_crash() {
     sim::run(1, async {
         let disk = disk();
         let node = sim::Scope::new("node");

@@ -1,5 +1,5 @@
-//! Tests of the simulated disk. `basics`: what works in any file system. `crash`: what a crash leaves. `fault`:
-//! faults that a test asked for.
+//! Tests of the simulated disk. `basics`: behavior common to all file systems. `crash`: the state
+//! after a crash. `fault`: injected faults.
 
 #![allow(clippy::unwrap_used)]
 
