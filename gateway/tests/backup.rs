@@ -20,7 +20,7 @@ use serde_json::Value;
 use signed::Key;
 use tempfile::TempDir;
 
-/// A server in a directory of its own. Its backups go to `vault` there.
+/// A server in its own directory. Its backups go to the subdirectory `vault`.
 struct Store {
     server: Server,
     home: TempDir,
@@ -94,7 +94,7 @@ impl Store {
 }
 
 #[test]
-fn a_restored_store_has_its_objects_users_and_quotas() {
+fn restored_store_has_its_objects_users_and_quotas() {
     let store = Store::start();
     store.put("demo/small", b"hello");
     store.put("demo/large", &value(1, 20 << 20));
@@ -112,7 +112,7 @@ fn a_restored_store_has_its_objects_users_and_quotas() {
     assert_eq!(ask("GET", b""), (200, "hello".to_owned()));
     assert!(ask("PUT", &value(2, 2 << 20)).1.contains("QuotaExceeded"));
     assert_eq!(ask("PUT", b"new").0, 200);
-    // Killed.
+    // Kill the server.
     drop(copy.server);
     let copy = Store::start_in(copy.home);
     assert!(copy.has("demo/small", b"new"));
@@ -120,7 +120,7 @@ fn a_restored_store_has_its_objects_users_and_quotas() {
 }
 
 #[test]
-fn later_backups_copy_what_is_new_and_old_ones_give_their_room_back() {
+fn backups_are_incremental_and_pruning_frees_space() {
     let store = Store::start();
     store.put("demo/stays", &value(1, 3 << 20));
     store.put("demo/goes", &value(2, 5 << 20));
@@ -139,7 +139,7 @@ fn later_backups_copy_what_is_new_and_old_ones_give_their_room_back() {
     assert!(foreign.exists());
     assert!(store.restored("").has("demo/stays", &value(1, 3 << 20)));
 
-    // Backups of another store are not its to delete.
+    // Pruning does not delete the backups of another store.
     old.json(&format!("backup {}/vault --keep 1", store.dir().display()));
     assert_eq!(
         store.json("backup vault --list").as_array().unwrap().len(),
@@ -148,7 +148,7 @@ fn later_backups_copy_what_is_new_and_old_ones_give_their_room_back() {
 }
 
 #[test]
-fn a_backup_that_did_not_finish_is_continued_and_never_restored() {
+fn unfinished_backup_is_resumed_and_never_restored() {
     let store = Store::start();
     store.put("demo/a", &value(1, 3 << 20));
     store.json("backup vault");
@@ -162,7 +162,7 @@ fn a_backup_that_did_not_finish_is_continued_and_never_restored() {
 }
 
 #[test]
-fn damage_in_any_file_of_a_backup_is_found_and_never_restored() {
+fn damage_in_any_backup_file_is_detected_and_never_restored() {
     let store = Store::start();
     store.put("demo/hit", &value(1, 2 << 20));
     store.put("demo/spared", b"fine");
@@ -203,7 +203,7 @@ fn damage_in_any_file_of_a_backup_is_found_and_never_restored() {
 }
 
 #[test]
-fn a_bucket_of_another_store_keeps_backups() {
+fn backups_can_be_stored_in_a_bucket_of_another_store() {
     let (store, other) = (Store::start(), Store::start());
     store.put("demo/a", &value(1, 3 << 20));
     let keys = Key::of_root(other.dir());
@@ -255,7 +255,7 @@ fn backup_and_restore_survive_a_fault_on_every_call_to_the_store() {
 }
 
 #[test]
-fn only_the_root_key_itself_gets_a_backup() {
+fn only_the_root_key_itself_can_take_a_backup() {
     let store = Store::start();
     store.json("user create boss --policy admin");
     let boss = Key::of(&store.json("access-key create --user boss"));
@@ -279,7 +279,7 @@ fn only_the_root_key_itself_gets_a_backup() {
 }
 
 #[test]
-fn nothing_is_restored_over_a_store_or_other_files() {
+fn restore_never_overwrites_a_store_or_other_files() {
     let store = Store::start();
     store.json("backup vault");
     assert_eq!(store.fails("restore vault").0, 5);

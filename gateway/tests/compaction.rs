@@ -1,12 +1,14 @@
-//! Compaction frees space: after everything was overwritten several times, the data directory is little larger than the live
-//! objects.
+//! Compaction frees space: after every object has been overwritten several times, the data
+//! directory is not much larger than the live objects.
 //!
-//! The limit is 1.5 times the live bytes and 4 segments (in each stream the current one, and the next one, which is made
-//! ahead). It counts every block below the data directory: ballast, checkpoints with their twins, and what compaction leaves.
+//! The limit is 1.5 times the live bytes plus 4 segments (in each stream, the current one and the
+//! preallocated next one). It covers every block under the data directory: reserved space,
+//! checkpoints with their mirror copies, and what compaction leaves behind.
 //!
-//! The default is small, with segments of 8 MiB and an overlay of the same size. With the default overlay of 64 MiB, the
-//! ballast alone would be as large as the live objects. `MINIKV_COMPACTION=full` overwrites 100,000 objects of 4 KiB and 200
-//! of 8 MiB five times, in segments of the default size. `MINIKV_KILL_POINTS` sets the number of kills.
+//! The default scale is small, with 8 MiB segments and a memtable of the same size. With the
+//! default 64 MiB memtable, the reserved space alone would be as large as the live objects.
+//! `MINIKV_COMPACTION=full` overwrites 100,000 objects of 4 KiB and 200 of 8 MiB five times, with
+//! the default segment size. `MINIKV_KILL_POINTS` sets the number of kills.
 
 #![allow(
     clippy::disallowed_methods,
@@ -93,9 +95,9 @@ async fn overwrite_all(known: &Known, s3: &S3, scale: &Scale) {
         .await;
 }
 
-/// Reads go on while compaction works.
+/// Reads continue during compaction.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn overwritten_bytes_are_given_back_while_reads_go_on() {
+async fn overwritten_bytes_are_reclaimed_while_reads_continue() {
     let scale = scale();
     let dir =
         tempfile::tempdir_in(std::env::var("MINIKV_COMPACTION_DIR").unwrap_or("/tmp".to_owned()))
@@ -134,11 +136,11 @@ async fn overwritten_bytes_are_given_back_while_reads_go_on() {
         quiet
     };
     let (reads, quiet) = tokio::join!(reader, writer);
-    println!("{reads} reads went on meanwhile; {quiet}");
+    println!("{reads} concurrent reads; {quiet}");
     known.verify(&s3).await.unwrap();
 }
 
-/// At most 1.5 times the live bytes, and 4 segments.
+/// Waits until disk usage is at most 1.5 times the live bytes plus 4 segments.
 async fn wait_until_small(known: &Known, setup: &Setup, scale: &Scale) -> String {
     let live = known.live_bytes();
     let allowed = live * 3 / 2 + 4 * (scale.segment.unwrap_or(256) << 20);
@@ -146,7 +148,7 @@ async fn wait_until_small(known: &Known, setup: &Setup, scale: &Scale) -> String
     loop {
         let used = disk_usage(&setup.data_dir).unwrap();
         let state = format!(
-            "{} MiB on disk for {} MiB that live ({} allowed), {:.1?} after the last write",
+            "{} MiB on disk for {} MiB of live data ({} allowed), {:.1?} after the last write",
             used >> 20,
             live >> 20,
             allowed >> 20,
@@ -162,7 +164,7 @@ async fn wait_until_small(known: &Known, setup: &Setup, scale: &Scale) -> String
 
 /// Kills in the middle of compaction lose nothing, and the space is freed in the end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kill_during_compaction_loses_nothing() {
+async fn kill_during_compaction_loses_nothing() {
     let scale = scale();
     let dir =
         tempfile::tempdir_in(std::env::var("MINIKV_COMPACTION_DIR").unwrap_or("/tmp".to_owned()))

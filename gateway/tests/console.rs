@@ -1,4 +1,5 @@
-//! The console of a real server, asked as a browser asks it. `compat-tests/console.sh` walks through its pages.
+//! Tests a real server's console with the requests that a browser sends. `compat-tests/console.sh`
+//! walks through its pages.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -50,7 +51,7 @@ fn ask(address: &str, method: &str, path: &str, headers: &[(&str, &str)], body: 
     }
 }
 
-/// What a browser has after somebody has signed in.
+/// A browser's state after sign-in.
 struct Page {
     server: String,
     origin: String,
@@ -122,7 +123,7 @@ fn start_by(start: fn(&Path, &[&str]) -> Server) -> (TempDir, Server, Key) {
     (home, server, root)
 }
 
-/// A user with a key of its own.
+/// Creates a user with its own key.
 fn user(home: &TempDir, name: &str, policy: &str) -> Key {
     let dir = home.path();
     ok(dir, &["user", "create", name, "--policy", policy]);
@@ -131,7 +132,7 @@ fn user(home: &TempDir, name: &str, policy: &str) -> Key {
 }
 
 #[test]
-fn the_page_is_open_and_takes_scripts_from_nowhere_else() {
+fn page_is_public_and_allows_only_its_own_scripts() {
     let (_home, server, _) = start();
     let page = ask(&server.http, "GET", "/", &[], "");
     assert_eq!(page.status, 200, "{}", page.body);
@@ -161,7 +162,7 @@ fn the_page_is_open_and_takes_scripts_from_nowhere_else() {
             "{rule}: {policy}"
         );
     }
-    // Asked for again, it need not come again.
+    // A conditional request does not transfer the page again.
     let etag = page.header("etag").unwrap();
     let again = ask(&server.http, "GET", "/", &[("if-none-match", etag)], "");
     assert_eq!((again.status, &*again.body), (304, ""));
@@ -178,7 +179,7 @@ fn the_page_is_open_and_takes_scripts_from_nowhere_else() {
             "{path}"
         );
     }
-    // A host that would add something to the rules adds nothing.
+    // The Host header cannot inject rules into the policy.
     let host = ("host", "evil; script-src *");
     let odd = ask(&server.http, "GET", "/", &[host], "");
     let policy = odd.header("content-security-policy").unwrap_or_default();
@@ -186,14 +187,14 @@ fn the_page_is_open_and_takes_scripts_from_nowhere_else() {
 }
 
 #[test]
-fn a_session_opens_what_its_key_opens_and_needs_both_halves_and_its_own_page() {
+fn session_has_key_permissions_and_needs_cookie_proof_and_origin() {
     let (_home, server, root) = start();
     let page = Page::sign_in(&server, &root);
     assert_eq!(page.place["session"]["root"], true);
     assert_eq!(page.ask("GET", "/admin/v1/status", "").status, 200);
     assert_eq!(page.ask("PUT", "/kv/v1/kv/a", "hello").status, 200);
     assert_eq!(page.ask("GET", "/kv/v1/kv/a", "").body, "hello");
-    // What makes a machine a member outlasts a session.
+    // A join token would outlive the session.
     assert_eq!(page.ask("POST", "/admin/v1/cluster/token", "").status, 403);
 
     let (cookie, proof) = (
@@ -243,7 +244,7 @@ fn a_session_opens_what_its_key_opens_and_needs_both_halves_and_its_own_page() {
 }
 
 #[test]
-fn only_the_right_secret_signs_in_and_only_on_the_consoles_own_page() {
+fn sign_in_requires_the_correct_secret_and_the_console_origin() {
     let (_home, server, root) = start();
     let sign_in = |access: &str, secret: &str, origin: &str| {
         let body = json!({ "access_key": access, "secret_key": secret }).to_string();
@@ -256,7 +257,7 @@ fn only_the_right_secret_signs_in_and_only_on_the_consoles_own_page() {
     assert_eq!((wrong.status, &*wrong.code()), (403, "SignInFailed"));
     assert_eq!(
         wrong.body, unknown.body,
-        "it does not tell which keys there are"
+        "it does not reveal which keys exist"
     );
     let other = sign_in(&root.access_key, &root.secret_key, "https://evil.example");
     assert_eq!((other.status, &*other.code()), (403, "ForeignOrigin"));
@@ -266,7 +267,7 @@ fn only_the_right_secret_signs_in_and_only_on_the_consoles_own_page() {
 }
 
 #[test]
-fn a_session_ends_with_its_key() {
+fn session_ends_with_its_key() {
     let (home, server, _) = start();
     let alice = user(&home, "alice", "readwrite");
     let page = Page::sign_in(&server, &alice);
@@ -277,13 +278,13 @@ fn a_session_ends_with_its_key() {
     assert_eq!(refused.status, 403, "{}", refused.body);
     let shown = page.ask("GET", "/console/v1/session", "").json();
     assert_eq!(shown["session"], Value::Null);
-    // What was signed before is worth nothing, too.
+    // URLs that were signed earlier are also invalid.
     assert_eq!(fetch("PUT", &url, &page.origin, "x").status, 403);
 }
 
-/// The page asks to sign in again when it reads this code, whatever has ended the session.
+/// The page prompts for sign-in when it gets this code, regardless of what ended the session.
 #[test]
-fn a_request_of_a_session_that_is_over_says_so() {
+fn request_in_an_ended_session_gets_session_ended() {
     let (home, server, root) = start();
     let over = |page: &Page, why: &str| {
         for path in [
@@ -308,9 +309,10 @@ fn a_request_of_a_session_that_is_over_says_so() {
     }
 }
 
-/// What somebody makes in the console is as good as if they had signed the request: it does not end with the session.
+/// A key created in the console is like one created by a signed request: it does not end with the
+/// session.
 #[test]
-fn keys_that_are_made_in_the_console_last_as_long_as_was_asked() {
+fn keys_created_in_the_console_last_as_long_as_requested() {
     let (home, server, _) = start_by(Server::start_node);
     let alice = user(&home, "alice", "tenant-admin");
     let page = Page::sign_in(&server, &alice);
@@ -336,7 +338,8 @@ fn keys_that_are_made_in_the_console_last_as_long_as_was_asked() {
     let tomorrow = minikv::object::dates::rfc3339(tomorrow);
     assert!(later > tomorrow, "{later}");
 
-    // A token that was given to a program makes nothing that outlasts it, and one of a session is no such token.
+    // A token issued to a program cannot create anything that outlives it, and a session's token
+    // cannot be used as such a token.
     let (access, secret) = (&*alice.access_key, &*alice.secret_key);
     let with = ["--access-key", access, "--secret-key", secret];
     let token = ["access-key", "token", "--ttl", "1h"];
@@ -360,9 +363,9 @@ fn keys_that_are_made_in_the_console_last_as_long_as_was_asked() {
     assert_eq!((refused.status, &*refused.code()), (403, "InvalidToken"));
 }
 
-/// The new secret signs in again; the session of the old one is over.
+/// The new secret can sign in, and the old secret's session has ended.
 #[test]
-fn somebody_gives_their_own_key_a_new_secret() {
+fn user_rotates_their_own_key() {
     let (home, server, _) = start_by(Server::start_node);
     let alice = user(&home, "alice", "tenant-admin");
     let page = Page::sign_in(&server, &alice);
@@ -377,7 +380,8 @@ fn somebody_gives_their_own_key_a_new_secret() {
     assert_eq!(page.ask("GET", "/admin/v1/users", "").status, 200);
 }
 
-/// `needle` in the trail: records are in the store about a second after the answer.
+/// Waits for `needle` to appear in the trail. Records reach the store about a second after the
+/// response.
 fn trail(home: &TempDir, search: &[&str], needle: &str) -> String {
     let began = Instant::now();
     loop {
@@ -393,7 +397,7 @@ fn trail(home: &TempDir, search: &[&str], needle: &str) -> String {
 }
 
 #[test]
-fn the_trail_names_the_key_of_whoever_the_console_refused() {
+fn trail_records_the_key_of_a_denied_console_request() {
     let (home, server, _) = start();
     let bob = user(&home, "bob", "readonly");
     let page = Page::sign_in(&server, &bob);
@@ -401,7 +405,7 @@ fn the_trail_names_the_key_of_whoever_the_console_refused() {
     let wrong = json!({ "access_key": bob.access_key, "secret_key": "wrong-secret" });
     let refused = page.ask("POST", "/console/v1/session", &wrong.to_string());
     assert_eq!(refused.status, 403);
-    // Its beginning, as for other claims that were not proven.
+    // Only the key's prefix is recorded, as for other unproven claims.
     let start = &bob.access_key[..8];
     for action in ["GET /admin/v1/users", "POST /console/v1/session"] {
         let found = trail(&home, &["--action", action, "--outcome", "refused"], start);
@@ -409,7 +413,7 @@ fn the_trail_names_the_key_of_whoever_the_console_refused() {
     }
 }
 
-/// Two tenants have a bucket of one name, and each link means the one of its tenant.
+/// Two tenants have buckets with the same name, and each link refers to its own tenant's bucket.
 #[test]
 fn buckets_with_own_names_are_shown_and_shared_like_others() {
     let (home, server, root) = start();
@@ -464,15 +468,16 @@ fn buckets_with_own_names_are_shown_and_shared_like_others() {
         let history = page.ask("GET", "/admin/v1/usage/history?bucket=backups", "");
         assert_eq!(history.status, 200, "{}", history.body);
     }
-    // Root names the tenant, and is told why it cannot open it.
+    // Root sees the bucket with its tenant's name, and is told why it cannot open it.
     let page = Page::sign_in(&server, &root);
     let all = page.ask("GET", "/admin/v1/buckets", "");
     assert!(all.body.contains("acme/backups"), "{}", all.body);
 }
 
-/// Somebody who manages a tenant is offered what they may do: the roles of their tenant, and no policy or user beyond that.
+/// A tenant administrator is offered only what they may manage: their tenant's roles, and no policy
+/// or user beyond that.
 #[test]
-fn what_a_tenant_admin_may_give_and_manage_is_told() {
+fn listings_show_what_a_tenant_admin_may_grant_and_manage() {
     let (home, server, _) = start_by(Server::start_node);
     let alice = user(&home, "alice", "tenant-admin");
     user(&home, "oper", "operator");
@@ -505,7 +510,7 @@ fn what_a_tenant_admin_may_give_and_manage_is_told() {
     }
 }
 
-/// What was stored is still known after a restart, and each tenant sees its own.
+/// The usage history survives a restart, and each tenant sees its own.
 #[test]
 fn usage_over_time_survives_a_restart() {
     let (home, server, root) = start_by(Server::start_node);
@@ -537,7 +542,7 @@ fn usage_over_time_survives_a_restart() {
 }
 
 #[test]
-fn what_a_session_signs_can_do_no_more_than_its_key() {
+fn url_signed_by_a_session_can_do_no_more_than_its_key() {
     let (home, server, root) = start();
     let [writer, reader] = [
         Page::sign_in(&server, &root),
@@ -546,7 +551,7 @@ fn what_a_session_signs_can_do_no_more_than_its_key() {
     let named = |method: &str| json!({ "method": method, "bucket": "demo", "key": "a b/ü?.txt" });
     let put = fetch("PUT", &writer.sign(&named("PUT")), &writer.origin, "hello");
     assert_eq!(put.status, 200, "{}", put.body);
-    // The page reads the answer, and no page elsewhere does.
+    // The console page can read the response, but pages from other origins cannot.
     let allowed = "access-control-allow-origin";
     assert_eq!(put.header(allowed), Some(&*writer.origin));
     let url = reader.sign(&named("GET"));
@@ -566,13 +571,13 @@ fn what_a_session_signs_can_do_no_more_than_its_key() {
     };
     assert!(has(&rights(&writer), "s3:PutObject") && has(&rights(&reader), "s3:GetObject"));
     assert!(!has(&rights(&reader), "s3:PutObject"));
-    // It signs for S3 alone: the URL is worth nothing on the port that signed it.
+    // The signature is for S3 only, so the URL is invalid on the port that signed it.
     let here = url.replace(&server.s3, &server.http);
     assert!(fetch("GET", &here, &reader.origin, "").status >= 400);
 }
 
 #[test]
-fn a_shared_link_reads_one_object_for_a_week_at_most_and_stands_in_the_trail() {
+fn shared_link_reads_one_object_for_at_most_a_week_and_is_audited() {
     let (home, server, root) = start();
     let page = Page::sign_in(&server, &root);
     page.ask("PUT", "/kv/v1/demo/a.txt", "hello");
@@ -597,7 +602,7 @@ fn a_shared_link_reads_one_object_for_a_week_at_most_and_stands_in_the_trail() {
 }
 
 #[test]
-fn a_server_without_a_console_shows_none() {
+fn disabled_console_is_not_served() {
     let home = tempfile::tempdir().unwrap();
     let server = Server::start(home.path(), &["--console=false"]);
     for path in ["/", "/console/app.js", "/console/v1/session"] {

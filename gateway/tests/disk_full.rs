@@ -1,8 +1,9 @@
 //! A full disk: nothing acknowledged is lost, deletes work, and writes work again without a restart.
 //!
-//! The test needs a small file system. As root it mounts a tmpfs in its own mount namespace and runs itself there; otherwise
-//! it is reported as skipped. `tests/disk_full.sh [SIZE]` does the same at full size, as root only. `MINIKV_FULL_DIR` names the
-//! file system, `MINIKV_FULL_ROUNDS` says how often it is filled.
+//! The test needs a small file system. As root, it mounts a tmpfs in its own mount namespace and
+//! reruns itself there. Otherwise it is reported as skipped. `tests/disk_full.sh [SIZE]` does the
+//! same at full size, and also requires root. `MINIKV_FULL_DIR` selects the file system, and
+//! `MINIKV_FULL_ROUNDS` sets how many times it is filled.
 
 #![allow(
     clippy::disallowed_methods,
@@ -30,8 +31,8 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Small objects: their bytes are in Raft entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_full_of_small_objects_loses_none_and_recovers() {
-    let test = "a_disk_full_of_small_objects_loses_none_and_recovers";
+async fn disk_full_of_small_objects_loses_none_and_recovers() {
+    let test = "disk_full_of_small_objects_loses_none_and_recovers";
     match std::env::var_os("MINIKV_FULL_DIR") {
         Some(dir) => fill_and_empty(dir.into(), "small", 4096).await,
         None => on_a_disk_of_its_own(test, "64M"),
@@ -40,15 +41,15 @@ async fn a_disk_full_of_small_objects_loses_none_and_recovers() {
 
 /// Large objects: their bytes are in chunks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_full_of_large_objects_loses_none_and_recovers() {
-    let test = "a_disk_full_of_large_objects_loses_none_and_recovers";
+async fn disk_full_of_large_objects_loses_none_and_recovers() {
+    let test = "disk_full_of_large_objects_loses_none_and_recovers";
     match std::env::var_os("MINIKV_FULL_DIR") {
         Some(dir) => fill_and_empty(dir.into(), "large", 8 << 20).await,
         None => on_a_disk_of_its_own(test, "256M"),
     }
 }
 
-/// Runs the test of this name again, on a tmpfs that only it sees.
+/// Reruns the named test on a private tmpfs.
 fn on_a_disk_of_its_own(test: &str, size: &str) {
     let dir = tempfile::tempdir().unwrap();
     let script = format!(
@@ -88,7 +89,7 @@ async fn fill_and_empty(dir: PathBuf, what: &str, size: u64) {
             _ if round == rounds.div_ceil(2) => {
                 server.kill();
                 server = setup.start().await.unwrap();
-                ", killed at the brim"
+                ", killed while full"
             }
             _ => "",
         };

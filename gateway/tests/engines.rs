@@ -1,4 +1,5 @@
-//! Every start may use another engine, after a kill or a stop, and everything acknowledged is still there.
+//! Every start may use a different engine, after a kill or a clean stop, without losing
+//! acknowledged data.
 
 #![allow(
     clippy::disallowed_methods,
@@ -21,7 +22,7 @@ fn setup(dir: &tempfile::TempDir, engine: &str) -> Setup {
     }
 }
 
-/// Works for a while and is killed in the middle of it.
+/// Runs a workload and kills the server in the middle of it.
 async fn killed_under_load(server: Server, known: &Known) {
     let (s3, stop) = (server.s3(), AtomicBool::new(false));
     let until = || stop.load(Ordering::Relaxed);
@@ -68,7 +69,8 @@ async fn take_turns(engines: &[&str]) {
         let read = known.verify(&server.s3()).await.unwrap_or_else(story);
         assert!(round == 0 || read > 0);
         killed_under_load(server, &known).await;
-        // With the same engine again, and then stopped: what the next one finds is a checkpoint, or one and a log.
+        // Restart with the same engine, then stop or kill it, so that the next engine finds a
+        // checkpoint with or without a log.
         let server = setup.start().await.unwrap();
         known.verify(&server.s3()).await.unwrap_or_else(story);
         match round % 2 {
@@ -78,10 +80,10 @@ async fn take_turns(engines: &[&str]) {
     }
 }
 
-/// One setting changes the engine, with data: after kills and stops alike, back and forth, and with a database that was
-/// left behind or removed.
+/// One setting switches the engine of a store with data: after kills and clean stops, back and
+/// forth, and with a database that was left behind or removed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_engine_may_change_at_every_start() {
+async fn engine_can_change_at_every_start() {
     take_turns(&[
         "sled",
         "native",
@@ -97,7 +99,7 @@ async fn the_engine_may_change_at_every_start() {
 
 #[cfg(feature = "rocksdb")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_engine_may_be_rocksdb_at_any_start() {
+async fn engine_can_change_to_rocksdb_at_any_start() {
     take_turns(&[
         "rocksdb",
         "native",
@@ -113,7 +115,7 @@ async fn the_engine_may_be_rocksdb_at_any_start() {
 /// A binary without the engine says how to build it, and changes nothing.
 #[cfg(not(feature = "rocksdb"))]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_engine_that_was_not_built_is_refused_by_name() {
+async fn engine_missing_from_the_build_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let known = Known::default();
     let server = setup(&dir, "native").start().await.unwrap();

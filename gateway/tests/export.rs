@@ -1,4 +1,4 @@
-//! `minikv export`: plain files from a server that runs, one that does not, and a damaged disk.
+//! `minikv export`: plain files from a running server, a stopped server and a damaged disk.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 
 use process::{Server, fails, ok};
 
-/// When this directory and each thing in it was changed.
+/// The modification times of this directory and everything in it.
 fn changes(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
     let changed = path.metadata().unwrap().modified().unwrap();
     let mut all = BTreeMap::from([(path.to_owned(), changed)]);
@@ -27,9 +27,9 @@ fn changes(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
     all
 }
 
-/// Whoever leaves takes plain files along, also from a machine whose server does not run any more.
+/// Users can take their data out as plain files, even from a machine whose server no longer runs.
 #[test]
-fn objects_are_exported_as_plain_files_from_a_running_and_from_a_killed_server() {
+fn export_works_from_a_running_and_from_a_killed_server() {
     if process::five_nodes::skips("exports from the data directory") {
         return;
     }
@@ -73,9 +73,9 @@ fn objects_are_exported_as_plain_files_from_a_running_and_from_a_killed_server()
     assert_eq!(names.len(), 2, "nothing else is left: {names:?}");
 }
 
-/// A server on this disk would refuse every listing until somebody accepts the loss of an entry.
+/// A server on this disk would reject every listing until an operator accepts the loss of an entry.
 #[test]
-fn a_damaged_disk_gives_all_that_is_whole_and_names_the_rest() {
+fn damaged_disk_exports_intact_objects_and_reports_the_rest() {
     if process::five_nodes::skips("damages the only copy") {
         return;
     }
@@ -89,7 +89,7 @@ fn a_damaged_disk_gives_all_that_is_whole_and_names_the_rest() {
     std::fs::write(dir.join("large"), "a rotten frame".repeat(20_000)).unwrap();
     ok(dir, &["put", "demo/large", "large"]);
     ok(dir, &["put", "demo/the-lost-entry", "file"]);
-    // The next batch says that this one was durable. Until then damage looks like a torn tail.
+    // The next batch proves that this one was durable. Until then, damage looks like a torn tail.
     std::thread::sleep(Duration::from_secs(1));
     server.signal("KILL");
     server.end();
@@ -111,7 +111,7 @@ fn a_damaged_disk_gives_all_that_is_whole_and_names_the_rest() {
 }
 
 #[test]
-fn a_directory_without_a_store_is_named_and_not_made() {
+fn missing_store_is_reported_and_not_created() {
     let home = tempfile::tempdir().unwrap();
     let (code, says) = fails(home.path(), &["export", "demo", "out", "--stopped"]);
     assert!(code == 3 && says.contains("--data-dir"), "{says}");

@@ -1,4 +1,5 @@
-//! Users, access keys and policies on running servers: made, changed and revoked without a restart.
+//! Users, access keys and policies on running servers: created, changed and revoked without a
+//! restart.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -58,9 +59,9 @@ fn new_key(dir: &Path, args: &[&str]) -> Key {
     ))
 }
 
-/// What a company does when somebody joins, loses a laptop and leaves.
+/// An employee joins, loses a laptop and leaves.
 #[test]
-fn user_comes_and_goes_without_a_restart() {
+fn user_is_added_and_removed_without_a_restart() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let _server = Server::start(dir, &[]);
@@ -70,7 +71,7 @@ fn user_comes_and_goes_without_a_restart() {
     let of_alice = ["--user", "alice", "--tenant", "acme"];
     let key = new_key(dir, &of_alice);
     let users = ["user", "ls"];
-    assert!(key.may(dir, &users), "a new key is good at once");
+    assert!(key.may(dir, &users), "a new key works immediately");
 
     ok(dir, &["user", "disable", "alice", "--tenant", "acme"]);
     assert!(!key.may(dir, &users));
@@ -81,8 +82,8 @@ fn user_comes_and_goes_without_a_restart() {
     ok(dir, &["access-key", "enable", &key.0]);
     assert!(key.may(dir, &users));
     let rotated = Key::of_json(&ok(dir, &["access-key", "rotate", &key.0, "--json"]));
-    assert!(!key.may(dir, &users), "the old secret is refused at once");
-    assert!(rotated.may(dir, &users), "the new one is good at once");
+    assert!(!key.may(dir, &users), "the old secret is rejected immediately");
+    assert!(rotated.may(dir, &users), "the new secret works immediately");
 
     let second = new_key(dir, &of_alice);
     ok(dir, &["access-key", "delete", &rotated.0]);
@@ -95,7 +96,7 @@ fn user_comes_and_goes_without_a_restart() {
     assert!(!second.may(dir, &users), "her keys do not come back");
 }
 
-/// The policies of a user decide over S3 requests, and a change holds from the next one on.
+/// A user's policies apply to S3 requests, and a change takes effect with the next request.
 #[test]
 fn user_reads_and_writes_what_its_policies_allow() {
     let home = tempfile::tempdir().unwrap();
@@ -116,7 +117,7 @@ fn user_reads_and_writes_what_its_policies_allow() {
     ok(dir, &["access-key", "disable", &key.0]);
     assert!(!key.may(dir, &get));
 
-    // A tenant ends at its own edge.
+    // A user's access is limited to its tenant.
     ok(dir, &["tenant", "create", "acme"]);
     ok(
         dir,
@@ -136,7 +137,7 @@ fn user_reads_and_writes_what_its_policies_allow() {
     assert!(!key.may(dir, &get));
 }
 
-/// Teams that have never heard of each other use the same names.
+/// Unrelated teams use the same bucket names.
 #[test]
 fn tenants_with_own_names_may_both_have_a_bucket_of_the_same_name() {
     let home = tempfile::tempdir().unwrap();
@@ -195,9 +196,9 @@ fn tenants_with_own_names_may_both_have_a_bucket_of_the_same_name() {
     ok(dir, &["tenant", "delete", "acme"]);
 }
 
-/// A key that ends is refused from its last second on, also where it is remembered.
+/// An expired key is rejected as soon as it expires, even if it is cached.
 #[test]
-fn key_ends_when_it_says() {
+fn key_expires_on_time() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let _server = Server::start(dir, &[]);
@@ -208,9 +209,10 @@ fn key_ends_when_it_says() {
     assert!(!key.may(dir, &["user", "ls"]));
 }
 
-/// A dashboard that cannot sign shows a token. It opens what its key opens, and ends with it.
+/// A dashboard that cannot sign requests presents a token. The token has its key's permissions and
+/// ends with the key.
 #[test]
-fn token_opens_the_http_port_as_its_key_does() {
+fn token_has_the_permissions_of_its_key_on_the_http_port() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let server = Server::start_node(dir, &[]);
@@ -237,7 +239,7 @@ fn token_opens_the_http_port_as_its_key_does() {
     let to_s3 = [("authorization", to_s3.as_str())];
     assert_eq!(process::http(&server.s3, "GET", "/", &to_s3, b"").0, 400);
 
-    // What is made with a token ends with it.
+    // A key created with a token expires with the token.
     let (_, made) = answer("POST", "/admin/v1/access-keys?", of_root.trim());
     assert!(made.contains("--user NAME"), "{made}");
     let body = br#"{"user":"boss"}"#;
@@ -260,9 +262,10 @@ fn token_opens_the_http_port_as_its_key_does() {
     assert_eq!(status("/admin/v1/users", &token(&rotated)), 200);
 }
 
-/// Two teams on one store: the administrator of one sees and changes nothing of the other, and cannot become more than that.
+/// Two teams share a store. One team's administrator cannot see or change anything of the other
+/// team, and cannot escalate privileges.
 #[test]
-fn tenant_admin_ends_at_its_own_tenant_and_passes_on_no_more_than_it_has() {
+fn tenant_admin_is_confined_to_its_tenant_and_permissions() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let _server = Server::start(dir, &[]);
@@ -301,7 +304,7 @@ fn tenant_admin_ends_at_its_own_tenant_and_passes_on_no_more_than_it_has() {
         ],
         &["tenant", "create", "mine"],
         &["tenant", "delete", "acme"],
-        // Up within its own tenant.
+        // Privilege escalation within its own tenant.
         &["user", "create", "eve", "--policy", "admin"],
         &["user", "create", "eve", "--policy", "operator"],
         &["policy", "attach", "admin", "--user", "boss"],
@@ -313,7 +316,7 @@ fn tenant_admin_ends_at_its_own_tenant_and_passes_on_no_more_than_it_has() {
     ] {
         assert!(!boss.may(dir, refused), "{refused:?}");
     }
-    // What is not there and what is not theirs look the same.
+    // A missing key and another tenant's key are indistinguishable.
     let key = &admins[1].0;
     let other = boss.run(dir, &["access-key", "delete", key]);
     let none = boss.run(dir, &["access-key", "delete", "NOSUCHKEY"]);
@@ -329,7 +332,7 @@ fn tenant_admin_ends_at_its_own_tenant_and_passes_on_no_more_than_it_has() {
     )
     .unwrap();
     assert!(!boss.may(dir, &["policy", "put", "up", "up.json"]));
-    // A key that may do less makes none that may do more.
+    // A restricted key cannot create a key with more permissions.
     std::fs::write(
         dir.join("few.json"),
         r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"minikv:ManageUsers","Resource":"*"}}"#,
@@ -346,8 +349,8 @@ fn tenant_admin_ends_at_its_own_tenant_and_passes_on_no_more_than_it_has() {
     assert!(!narrow.may(dir, &["access-key", "create", "--user", "carl"]));
 }
 
-/// Two teams on one store: the administrator of one answers "how much?" and "who deleted this?" without asking root, and learns nothing
-/// of the other team.
+/// Two teams share a store. One team's administrator can check usage and find out who deleted an
+/// object without root, and learns nothing about the other team.
 #[test]
 fn tenant_admin_sees_usage_quotas_and_trail_of_its_own_tenant() {
     let home = tempfile::tempdir().unwrap();
@@ -401,7 +404,7 @@ fn tenant_admin_sees_usage_quotas_and_trail_of_its_own_tenant() {
     let none = said(acme, &["quota", "get", "--bucket", "no-such-files"]);
     assert_eq!(
         other, none,
-        "what is not theirs looks as if it were not there"
+        "another tenant's bucket looks like a missing one"
     );
     assert_eq!(said(acme, &["quota", "get", "globex"]).0, 3);
     assert_eq!(
@@ -409,7 +412,7 @@ fn tenant_admin_sees_usage_quotas_and_trail_of_its_own_tenant() {
         4
     );
 
-    // Records are in the store about a second after the answer.
+    // Records reach the store about a second after the response.
     let began = std::time::Instant::now();
     while !ok(dir, &["audit", "search", "--key", "b"]).contains("DeleteObject") {
         assert!(
@@ -436,14 +439,15 @@ fn tenant_admin_sees_usage_quotas_and_trail_of_its_own_tenant() {
     );
     assert!(!trail.contains("acme"), "{trail}");
     assert_eq!(said(acme, &["audit", "verify"]).0, 4);
-    // Whoever looks after all tenants finds people by name, on both ports.
+    // An administrator of all tenants can search by user name, across both ports.
     let all = ok(dir, &["audit", "search", "--user", "boss"]);
     assert_eq!(all.matches("POST /admin/v1/users").count(), 2, "{all}");
 }
 
-/// The table of routes and actions, walked with the key of each role: refused where the role's policy says nothing, answered elsewhere.
+/// Calls every route with the key of each role. A route is denied unless the role's policy allows
+/// its action.
 #[test]
-fn each_role_opens_its_own_routes_and_no_others() {
+fn each_role_can_call_only_its_own_routes() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let server = Server::start(dir, &[]);
@@ -510,7 +514,7 @@ fn signed(address: &str, method: &Method, path: &str, key: &Key) -> (u16, String
 
 /// Errors say what to do.
 #[test]
-fn mistakes_are_answered_with_the_way_out() {
+fn errors_suggest_a_fix() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let _server = Server::start(dir, &[]);
@@ -537,8 +541,8 @@ fn mistakes_are_answered_with_the_way_out() {
             "minikv tenant create",
         ),
         (&["user", "delete", "bob"], 3, "minikv user ls"),
-        (&["user", "delete", "a b/c?d"], 3, "no user a b/c?d"),
-        (&["tenant", "delete", "a/b"], 3, "no tenant a/b"),
+        (&["user", "delete", "a b/c?d"], 3, "user a b/c?d does not exist"),
+        (&["tenant", "delete", "a/b"], 3, "tenant a/b does not exist"),
         (&["access-key", "ls", "--user", "bob"], 3, "minikv user ls"),
         (&["access-key", "create"], 1, "--user NAME"),
         (
@@ -577,7 +581,7 @@ fn mistakes_are_answered_with_the_way_out() {
             5,
             "minikv policy detach photos --user alice --tenant default",
         ),
-        (&["tenant", "delete", "default"], 5, "always there"),
+        (&["tenant", "delete", "default"], 5, "cannot be deleted"),
     ] {
         let (exit, said) = fails(dir, args);
         assert!(
@@ -587,9 +591,10 @@ fn mistakes_are_answered_with_the_way_out() {
     }
 }
 
-/// Each change is one entry. Whenever the server is killed, a user that was answered is there, and a deleted one is gone with its keys.
+/// Each change is a single entry. Whenever the server is killed, an acknowledged user exists, and a
+/// deleted user is gone along with its keys.
 #[test]
-fn killed_server_leaves_nothing_half_made() {
+fn killed_server_leaves_no_partial_changes() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let mut ended: Vec<Key> = Vec::new();
@@ -615,9 +620,9 @@ fn killed_server_leaves_nothing_half_made() {
     }
 }
 
-/// Whoever asks another node a moment later is refused, too: nothing is remembered beyond a revocation.
+/// A request to another node right afterward is also rejected: no cache outlives a revocation.
 #[tokio::test(flavor = "multi_thread")]
-async fn revocation_on_one_node_binds_the_next_request_on_another() {
+async fn revocation_takes_effect_immediately_on_other_nodes() {
     let cluster = Cluster::start().await;
     let root = |node: usize, args: &[&str]| cluster.server(node).command(args).unwrap();
     root(0, &["cluster", "upgrade"]);

@@ -1,4 +1,5 @@
-//! Changes of a signed request in one place. Its meaning, read here a second time, tells a change from another way to write the same.
+//! Makes a single change to a signed request. An independent parser of the request's meaning
+//! distinguishes a real change from an equivalent encoding.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +9,11 @@ use super::message::Message;
 use super::plans::Way;
 use super::signed::{Part, Place, Signed, Spot};
 
-/// Characters that may stand anywhere, some of them with a meaning in a URL.
+/// Characters that may be inserted anywhere. Some have a special meaning in a URL.
 const ANY: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.~/+%=&";
 const HEX: &[u8] = b"0123456789abcdef";
 
-/// Headers that would change what is done, or who may see it.
+/// Headers that would change what a request does, or who may see the object.
 const ADDED: [(&str, &str); 6] = [
     ("x-amz-copy-source", "/bucket/dir/a%20key%2B%C3%BC"),
     ("x-amz-acl", "public-read"),
@@ -21,7 +22,7 @@ const ADDED: [(&str, &str); 6] = [
     ("x-amz-tagging", "a=b"),
     ("x-amz-security-token", "token"),
 ];
-/// Parameters that make another request of it. Both versions cover them.
+/// Parameters that turn it into a different request. Both signature versions cover them.
 const SELECTING: [&str; 7] = [
     "acl",
     "tagging",
@@ -32,7 +33,7 @@ const SELECTING: [&str; 7] = [
     "delete",
 ];
 
-/// One change that the signature covers, and where it is.
+/// Makes one change that the signature covers, and returns its location.
 pub fn change(signed: &Signed, rng: &mut Rng) -> (Place, Message) {
     let before = meaning(&signed.message);
     loop {
@@ -52,7 +53,7 @@ pub fn change(signed: &Signed, rng: &mut Rng) -> (Place, Message) {
     }
 }
 
-/// Changes the text of a spot. False: nothing came of it.
+/// Changes the text of a spot. Returns false if nothing changed.
 fn edit(spot: &Spot, message: &mut Message, rng: &mut Rng) -> bool {
     let mut draw = |end: usize| rng.below(end as u64) as usize;
     let whole = match spot.part {
@@ -66,7 +67,7 @@ fn edit(spot: &Spot, message: &mut Message, rng: &mut Rng) -> bool {
     if !spot.others.is_empty() {
         new = spot.others[draw(spot.others.len())].clone().into_bytes();
     } else {
-        // A signature with another character would be refused for its form alone.
+        // A signature with a non-hex character would be rejected for its format alone.
         let is_hex = spot.place == Place::Signature && old.iter().all(|byte| HEX.contains(byte));
         let letters = if is_hex { HEX } else { ANY };
         let letter = letters[draw(letters.len())];
@@ -85,7 +86,7 @@ fn edit(spot: &Spot, message: &mut Message, rng: &mut Rng) -> bool {
     match spot.part {
         Part::Body => message.body = whole,
         _ => {
-            // Half of a character that takes two bytes.
+            // The edit may have split a two-byte character.
             let Ok(text) = String::from_utf8(whole) else {
                 return false;
             };
@@ -100,7 +101,7 @@ fn edit(spot: &Spot, message: &mut Message, rng: &mut Rng) -> bool {
     true
 }
 
-/// Adds, doubles or removes a header or a parameter, or cuts the body.
+/// Adds, duplicates or removes a header or a parameter, or truncates the body.
 fn restructure(signed: &Signed, message: &mut Message, rng: &mut Rng) -> Option<Place> {
     let mut draw = |end: usize| rng.below(end as u64) as usize;
     let is_form = matches!(signed.way, Way::Form | Way::FormV2);
@@ -144,7 +145,7 @@ fn restructure(signed: &Signed, message: &mut Message, rng: &mut Rng) -> Option<
         5 if signed.spots.iter().any(|spot| spot.place == Place::Body) && !is_form => {
             let end = message.body.len() - 1 - draw(message.body.len());
             message.body.truncate(end);
-            // The line end after the last chunk says nothing.
+            // The line ending after the last chunk has no meaning.
             let cut = signed.message.body.len() - end;
             (cut > 4).then_some(Place::Body)
         }
@@ -152,7 +153,7 @@ fn restructure(signed: &Signed, message: &mut Message, rng: &mut Rng) -> Option<
     }
 }
 
-/// What a request says, however it is written.
+/// The meaning of a request, independent of its encoding.
 #[derive(PartialEq, Eq, Debug)]
 struct Meaning {
     method: String,
@@ -216,7 +217,7 @@ fn decoded(text: &str, plus_is_space: bool) -> Vec<u8> {
 
 type Rewrite = fn(&mut Message);
 
-/// Ways to write the same request anew, which proxies and libraries have.
+/// Equivalent rewrites of a request that proxies and libraries perform.
 pub const SAME: [(&str, Rewrite); 8] = [
     ("as it is", |_| {}),
     ("query in another order", |message| {

@@ -1,8 +1,8 @@
-//! Signed requests that somebody changed on the way, sent to a running server: none is accepted.
+//! Sends signed requests that were modified in transit to a running server. None may be accepted.
 //!
 //! ```text
-//!   request, as clients sign it ── one change that the signature covers ──> refused, and nothing is stored
-//!                               ── written anew, with the same meaning ──> accepted
+//!   request, as clients sign it ── one change that the signature covers ──> rejected, and nothing is stored
+//!                               ── rewritten, with the same meaning ──> accepted
 //! ```
 //! `MINIKV_CHANGES=1000000 MINIKV_BINARY=$PWD/target/release/minikv cargo test -p minikv --test changed_requests` sends a million of them.
 #![allow(
@@ -31,8 +31,8 @@ use plans::{KINDS, Way};
 use process::{Server, ok};
 use signed::{ACCESS_KEY, OTHER_KEY, Place, SECRET_KEY, Signed, request};
 
-/// What somebody is told whose signature is wrong or cannot be read, or whose body is not the one that was signed. Answers to HEAD have
-/// no code.
+/// Error codes for a wrong or unparsable signature, or for a body other than the signed one.
+/// Responses to HEAD have no code.
 const REFUSALS: [&str; 15] = [
     "",
     "AccessDenied",
@@ -50,11 +50,11 @@ const REFUSALS: [&str; 15] = [
     "SignatureDoesNotMatch",
     "XAmzContentSHA256Mismatch",
 ];
-/// How often each signed request is changed.
+/// The number of changes per signed request.
 const CHANGES: u64 = 40;
 const THREADS: u64 = 4;
 
-/// How many changes hit each place.
+/// The number of changes at each location.
 type Counts = BTreeMap<Place, u64>;
 
 fn start(dir: &Path) -> Server {
@@ -110,13 +110,14 @@ fn objects(dir: &Path) -> Vec<String> {
 }
 
 fn is_refused(answer: &Answer) -> bool {
-    // Without a signature, DeleteObjects answers for each key.
+    // Without a signature, DeleteObjects reports an error for each key.
     let each_key = answer.status == 200 && !answer.body.contains("<Deleted>");
     (matches!(answer.status, 400 | 403) || each_key && answer.code() == "AccessDenied")
         && REFUSALS.contains(&answer.code())
 }
 
-/// Changes some signed requests and sends them. Returns the changes by place, and those that were not refused.
+/// Changes some signed requests and sends them. Returns the change counts by location, and the
+/// changes that were not rejected.
 fn attempt(mut client: Client, seeds: impl Iterator<Item = u64>) -> (Counts, Vec<String>) {
     let (mut counts, mut accepted) = (Counts::new(), Vec::new());
     for seed in seeds {
@@ -137,7 +138,7 @@ fn attempt(mut client: Client, seeds: impl Iterator<Item = u64>) -> (Counts, Vec
     (counts, accepted)
 }
 
-/// Somebody sees a request, or is given a URL, and makes another one of it.
+/// An attacker sees a request, or is given a URL, and modifies it.
 #[test]
 fn no_changed_request_is_accepted() {
     let home = tempfile::tempdir().unwrap();
@@ -164,13 +165,13 @@ fn no_changed_request_is_accepted() {
     });
     let sent: u64 = counts.values().sum();
     println!(
-        "{sent} changed requests in {:?}, {} not refused: {counts:?}",
+        "{sent} changed requests in {:?}, {} not rejected: {counts:?}",
         began.elapsed(),
         accepted.len()
     );
     accepted.truncate(10);
     assert!(accepted.is_empty(), "{}", accepted.join("\n\n"));
-    assert_eq!(counts.len(), 9, "each place was changed");
+    assert_eq!(counts.len(), 9, "each location was changed");
     assert_eq!(
         objects(home.path()),
         before,
@@ -178,9 +179,10 @@ fn no_changed_request_is_accepted() {
     );
 }
 
-/// Proxies and libraries write a request anew. It counts as long as it says the same; so a refusal above comes from the change.
+/// Proxies and libraries rewrite requests. An equivalent request is accepted, which shows that the
+/// rejections above are caused by the change.
 #[test]
-fn the_same_request_in_other_words_is_accepted() {
+fn equivalent_request_is_accepted() {
     let home = tempfile::tempdir().unwrap();
     let server = start(home.path());
     let mut client = Client::of(&server);

@@ -9,7 +9,7 @@ pub struct Message {
     pub method: String,
     /// Path and query.
     pub target: String,
-    /// Without `content-length`, which is counted when the message is sent.
+    /// Excludes `content-length`, which is computed when the message is sent.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
@@ -33,7 +33,8 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// The code of an error: in XML on the S3 port, in JSON on the HTTP port. Answers to HEAD have none.
+    /// The error code, from XML on the S3 port or JSON on the HTTP port. Responses to HEAD have
+    /// none.
     pub fn code(&self) -> &str {
         let between = |open: &str, close: &str| {
             let (_, rest) = self.body.split_once(open)?;
@@ -44,7 +45,7 @@ impl Answer {
     }
 }
 
-/// Sends one request after the other, and connects anew when the server has closed.
+/// Sends requests sequentially, and reconnects if the server has closed the connection.
 pub struct Connection {
     address: String,
     socket: Option<BufReader<TcpStream>>,
@@ -64,7 +65,7 @@ impl Connection {
 
     pub fn send(&mut self, message: &Message) -> Answer {
         let mut failed = None;
-        // A connection that was closed in between takes a request and gives no answer.
+        // A connection that has since been closed accepts a request but returns no response.
         for _ in 0..3 {
             match self.attempt(message) {
                 Ok(answer) => return answer,
@@ -72,7 +73,7 @@ impl Connection {
             }
             self.socket = None;
         }
-        panic!("no answer ({failed:?}) to {message:?}");
+        panic!("no response ({failed:?}) to {message:?}");
     }
 
     fn attempt(&mut self, message: &Message) -> Result<Answer> {
@@ -85,7 +86,7 @@ impl Connection {
                 BufReader::new(socket)
             }
         };
-        // The server may answer, and close, before it has read the body.
+        // The server may respond and close before it has read the body.
         let sent = socket.get_mut().write_all(&message.bytes());
         let (answer, stays) = read(&mut socket, message.method == "HEAD")?;
         if sent.is_ok() && stays {
@@ -95,7 +96,7 @@ impl Connection {
     }
 }
 
-/// An answer, and whether the connection stays.
+/// Reads a response, and returns whether the connection stays open.
 fn read(socket: &mut BufReader<TcpStream>, to_head: bool) -> Result<(Answer, bool)> {
     let mut line = || -> Result<String> {
         let mut line = String::new();

@@ -1,10 +1,10 @@
 //! The kinds of requests that are signed.
 
-/// There from the start.
+/// An object that exists from the start.
 pub const OBJECT: &str = "/bucket/dir/a%20key%2B%C3%BC";
 pub const POLICY: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":"s3:Get*","Resource":"*"}]}"#;
 
-/// How a request says who sends it.
+/// How a request is signed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Way {
     /// Version 4 in a header; the body is signed or not.
@@ -221,5 +221,5 @@ pub const PLANS: [Plan; 27] = [
     ),
 ];
 
-/// How many kinds of requests there are.
+/// The number of request kinds.
 pub const KINDS: usize = PLANS.len();

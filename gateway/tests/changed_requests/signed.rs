@@ -1,4 +1,4 @@
-//! Valid requests of every way of signing, and the places that their signatures cover.
+//! Valid requests for every signing method, and the locations that their signatures cover.
 
 use std::ops::Range;
 
@@ -21,10 +21,10 @@ use super::plans::{KINDS, PLANS, Plan, Way};
 
 pub const ACCESS_KEY: &str = "ROOTSACCESSKEY";
 pub const SECRET_KEY: &str = "secret/of+the=root";
-/// A key that is known, too.
+/// Another key that the server knows.
 pub const OTHER_KEY: &str = "OTHERACCESSKEY";
 
-/// What a change hits.
+/// The element of a request that a change affects.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Place {
     Method,
@@ -38,7 +38,7 @@ pub enum Place {
     Signature,
 }
 
-/// Where a text stands.
+/// The part of the message that contains a text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Part {
     Method,
@@ -53,7 +53,7 @@ pub struct Spot {
     pub place: Place,
     pub part: Part,
     pub range: Range<usize>,
-    /// Whole texts to put there. Without any, single characters are changed.
+    /// Complete replacement texts. If empty, single characters are changed.
     pub others: Vec<String>,
 }
 
@@ -64,7 +64,7 @@ pub struct Signed {
     pub spots: Vec<Spot>,
 }
 
-/// A request that is valid now. `hosts`: of the S3 port and the HTTP port.
+/// A request that is valid now. `hosts`: the addresses of the S3 port and the HTTP port.
 pub fn request(kind: usize, hosts: [&str; 2], now: u64) -> Signed {
     let Plan(name, way, method, target, headers, body) = &PLANS[kind % KINDS];
     let host = hosts[usize::from(*way == Way::Admin)];
@@ -110,7 +110,7 @@ impl Signed {
         pairs.collect()
     }
 
-    /// The text stands exactly once in this part.
+    /// `text` must occur exactly once in this part.
     pub(super) fn spot(&mut self, place: Place, part: Part, text: &str, others: Vec<String>) {
         let bytes = match part {
             Part::Method => self.message.method.as_bytes(),
@@ -150,7 +150,7 @@ impl Signed {
         }
     }
 
-    /// What a signature of Version 4 says of itself.
+    /// The scope, key and signature of a Version 4 signature.
     pub(super) fn claim_spots(&mut self, part: Part, now: u64, service: &str, signature: &str) {
         let slash = if part == Part::Target { "%2F" } else { "/" };
         let scope = |day: u64, region: &str, service: &str| {
@@ -285,7 +285,7 @@ impl Signed {
                         self.spot(Place::Body, Part::Body, &own, others);
                         self.spot(Place::Signature, Part::Body, signature, Vec::new());
                     } else if let Some((name, value)) = line.split_once(':') {
-                        // Of the trailer the values: names may have capitals.
+                        // Only the trailer's values, because its names are case-insensitive.
                         let place = match name {
                             "x-amz-trailer-signature" => Place::Signature,
                             _ => Place::Body,
@@ -345,7 +345,7 @@ impl Signed {
                 self.spot(Place::Body, Part::Body, &body, Vec::new());
             }
         }
-        // Of the query, Version 2 covers the parameters that select something.
+        // In the query, Version 2 covers only the parameters that select something.
         for part in query.split('&').filter(|part| !part.is_empty()) {
             self.spot(Place::Query, Part::Target, part, Vec::new());
         }

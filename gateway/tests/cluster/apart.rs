@@ -1,7 +1,7 @@
-//! Runs a test again in a mount and a network namespace that only it sees, with a small file system. Needs root; otherwise the test
-//! is reported as skipped.
+//! Reruns a test in private mount and network namespaces, with a small file system. Requires root;
+//! otherwise the test is reported as skipped.
 //!
-//! Always true: what runs there reaches no network but the one that it makes itself.
+//! Always true: the isolated test can reach only the network that it creates itself.
 
 use std::ffi::OsStr;
 use std::io::Write;
@@ -12,7 +12,8 @@ use minikv_tests::rerun::{self, NOT_POSSIBLE};
 
 const DIR: &str = "APART_DIR";
 
-/// The small file system, if this process is the one that runs apart. Otherwise starts that one, and returns `None` when it has passed.
+/// In the isolated process, returns the small file system. Otherwise starts that process, and
+/// returns `None` once it has passed.
 pub fn apart(test: &str) -> Option<PathBuf> {
     if let Some(dir) = std::env::var_os(DIR) {
         let devices = std::fs::read_to_string("/proc/self/net/dev").unwrap();
@@ -35,7 +36,7 @@ pub fn apart(test: &str) -> Option<PathBuf> {
     None
 }
 
-/// Ends the process that runs apart: this machine lacks something that the test needs.
+/// Exits the isolated process because this machine lacks something that the test needs.
 pub fn not_possible(what: &str, why: &dyn std::fmt::Display) -> ! {
     let _ = writeln!(std::io::stderr(), "{what}: {why}");
     std::process::exit(NOT_POSSIBLE)

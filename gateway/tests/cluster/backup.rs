@@ -1,4 +1,4 @@
-//! All machines of a cluster are lost, and its backup is left.
+//! All machines of a cluster are lost, and only its backup remains.
 
 use std::process::Command;
 
@@ -6,9 +6,9 @@ use minikv_tests::load::Known;
 
 use super::world::{Cluster, fill, setup, verify};
 
-/// The backup is taken while the first node is dead, so its rows list copies that are missing.
+/// The backup is taken while the first node is down, so its rows list missing copies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_backup_of_a_cluster_becomes_a_cluster_again() {
+async fn cluster_backup_restores_to_a_new_cluster() {
     let vault = tempfile::tempdir().unwrap();
     let known = Known::default();
     let mut old = Cluster::start().await;

@@ -1,4 +1,4 @@
-//! Disks that are lost, damaged, old, or in the wrong machine.
+//! Disks that are lost, damaged, stale, or in the wrong machine.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,8 +18,8 @@ fn copy(from: &Path, to: &Path) {
     assert!(copied.success());
 }
 
-/// Why a server ends that its cluster does not accept. It may be ready before the others have said so: until then it answers only
-/// what they know.
+/// The exit message of a server that its cluster rejects. It may become ready before the other
+/// nodes reject it. Until then, it serves only data that they also have.
 async fn refusal(setup: &Setup) -> String {
     match setup.start().await {
         Err(why) => why,
@@ -32,9 +32,9 @@ async fn refusal(setup: &Setup) -> String {
     }
 }
 
-/// A disk burns. A new one takes its place, and after that any other node may die.
+/// A disk is destroyed and replaced with a new one. After that, any other node may fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_disk_is_replaced_by_an_empty_one() {
+async fn lost_disk_is_replaced_by_an_empty_one() {
     let mut cluster = Cluster::start().await;
     let known = Known::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
@@ -46,7 +46,7 @@ async fn a_lost_disk_is_replaced_by_an_empty_one() {
     let refused = new.start().await.err().unwrap();
     assert!(
         refused.contains("drain"),
-        "a node that lives is not replaced: {refused}"
+        "a live node cannot be replaced: {refused}"
     );
     cluster.kill(2);
     std::fs::remove_dir_all(&lost).unwrap();
@@ -66,7 +66,8 @@ async fn a_lost_disk_is_replaced_by_an_empty_one() {
     verify(&known, cluster.server(2)).await;
 }
 
-/// Flips the first bit of the rows in both copies of every run of every group. Returns the number of files.
+/// Flips the first bit of the rows in both copies of every SSTable of every group. Returns the
+/// number of files.
 fn damage_rows(data_dir: &Path) -> usize {
     const BLOCK_HEADER: usize = 40;
     let list = |dir| std::fs::read_dir(dir).unwrap().map(|e| e.unwrap().path());
@@ -81,15 +82,16 @@ fn damage_rows(data_dir: &Path) -> usize {
     runs.len()
 }
 
-/// No copy on that disk has the rows any more. Until it has those of its leaders, the node answers with an error, never wrongly.
+/// No copy on that disk has intact rows. Until the node gets them from its leaders, it returns
+/// errors, never wrong data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_rows_come_back_from_the_other_nodes() {
+async fn damaged_rows_are_repaired_from_the_other_nodes() {
     let mut cluster = Cluster::start().await;
     let known = Known::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     fill(cluster.any(), &known, 0).await;
     cluster.equal().await;
-    // A stop in order writes the rows into runs.
+    // A clean shutdown writes the rows to SSTables.
     let node = cluster.servers[2].take().unwrap();
     node.terminate().unwrap();
     assert!(node.ended(Duration::from_secs(30)).await.unwrap().success());
@@ -114,9 +116,9 @@ async fn damaged_rows_come_back_from_the_other_nodes() {
     verify(&known, cluster.server(2)).await;
 }
 
-/// A backup of a data directory has forgotten what the node acknowledged since. It must not take part.
+/// A copy of a data directory lacks what the node has acknowledged since, so it must not rejoin.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_was_restored_from_a_backup_is_refused() {
+async fn disk_restored_from_an_old_copy_is_rejected() {
     let mut cluster = Cluster::start().await;
     let known = Known::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
@@ -138,9 +140,9 @@ async fn a_disk_that_was_restored_from_a_backup_is_refused() {
     verify(&known, cluster.any()).await;
 }
 
-/// Somebody put two disks back into the wrong machines. Each goes on as the node that it is.
+/// Two disks were put back into the wrong machines. Each keeps its node identity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_swapped_disks_stay_the_nodes_that_they_are() {
+async fn swapped_disks_keep_their_node_identities() {
     let mut cluster = Cluster::start().await;
     let known = Known::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();

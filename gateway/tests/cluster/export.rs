@@ -1,4 +1,4 @@
-//! Plain files from the disk of one node, without the others.
+//! Exports plain files from the disk of one node, without the other nodes.
 
 use std::process::Command;
 
@@ -7,13 +7,13 @@ use minikv_tests::load::{self, BUCKET, Known};
 use super::world::{Cluster, fill, verify};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_disk_of_any_node_is_exported_and_goes_back_to_its_cluster() {
+async fn any_node_can_be_exported_and_then_rejoin_its_cluster() {
     let known = Known::default();
     let mut cluster = Cluster::start().await;
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     fill(cluster.any(), &known, 0).await;
     cluster.equal().await;
-    // The founder, and one that joined.
+    // The founding node, and a node that joined.
     for node in [0, 2] {
         cluster.kill(node);
         let (setup, files) = (&cluster.setups[node], tempfile::tempdir().unwrap());

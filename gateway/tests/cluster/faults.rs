@@ -1,4 +1,4 @@
-//! Nodes that die or hang while clients work.
+//! Nodes that crash or hang under client load.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -36,7 +36,8 @@ async fn longest_gap(s3: &S3, until: &dyn Fn() -> bool) -> Duration {
     longest.max(last.elapsed())
 }
 
-/// The leader of all groups is killed again and again, while clients write through the other nodes. Clients wait about a second.
+/// The leader of all groups is killed repeatedly while clients write through the other nodes.
+/// Clients wait about a second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_node_may_die_and_nothing_acknowledged_is_lost() {
     let mut cluster = Cluster::start().await;
@@ -79,7 +80,7 @@ async fn any_node_may_die_and_nothing_acknowledged_is_lost() {
         );
         verify(&known, cluster.server((victim + 2) % 3)).await;
         cluster.restart(victim).await;
-        // The node that was away has everything, too.
+        // The node that was down also has everything.
         let back = cluster.server(victim);
         verify(&known, back).await;
         known.finish_uploads(&back.s3()).await.unwrap();
@@ -94,9 +95,9 @@ async fn any_node_may_die_and_nothing_acknowledged_is_lost() {
     );
 }
 
-/// A process that is paused (a virtual machine that moves, a debugger) still believes that it leads when it wakes up.
+/// A paused process (VM migration, debugger) still considers itself the leader when it resumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_was_paused_answers_nothing_old() {
+async fn paused_leader_serves_no_stale_data() {
     let cluster = Cluster::start().await;
     let leader = cluster.status()["groups"][1]["leader"].as_u64().unwrap() as usize - 1;
     let (paused, other) = (cluster.server(leader), cluster.server((leader + 1) % 3));
@@ -135,9 +136,10 @@ async fn a_leader_that_was_paused_answers_nothing_old() {
     assert!(answered > 0, "the node that was paused does not come back");
 }
 
-/// An update of the machines, one after the other. A client that repeats what got a 503 or no answer notices nothing.
+/// The machines are updated one at a time. A client that retries after a 503 or a missing response
+/// sees no failure.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rolling_restart_fails_no_request_that_is_repeated() {
+async fn rolling_restart_fails_no_retried_request() {
     let mut cluster = Cluster::start().await;
     let made = cluster.any().s3().create_bucket("probes").await;
     assert!(made.ok().is_some(), "{}", made.tell());

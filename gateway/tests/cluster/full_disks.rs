@@ -12,12 +12,12 @@ use super::apart::apart;
 use super::load::{GOES_ON, Load};
 use super::world::{Cluster, setup, verify};
 
-/// Three nodes, of which these have their data on the small disk.
+/// Starts three nodes. Those in `nodes` store their data on the small disk.
 async fn start(small: &Path, nodes: &'static [usize]) -> Cluster {
     let small = small.to_owned();
     Cluster::start_with(move |node, data_dir| {
         if nodes.contains(&node) {
-            // What it prints stays on the other disk.
+            // The node's output stays on the other disk.
             let there = small.join(format!("node-{node}"));
             std::fs::create_dir(&there).unwrap();
             std::os::unix::fs::symlink(there, &data_dir).unwrap();
@@ -27,7 +27,7 @@ async fn start(small: &Path, nodes: &'static [usize]) -> Cluster {
     .await
 }
 
-/// To the last byte. Returns the file that takes the room.
+/// Fills the disk to the last byte. Returns the file that takes the space.
 fn fill_up(small: &Path) -> PathBuf {
     let filler = small.join("filler");
     let mut file = std::fs::File::create(&filler).unwrap();
@@ -35,7 +35,8 @@ fn fill_up(small: &Path) -> PathBuf {
     filler
 }
 
-/// Repeats a request until it is answered with this status, and returns how long that took. Meanwhile only `before` and 503 may come.
+/// Repeats a request until it gets this status, and returns how long that took. Until then, only
+/// `before` and 503 are allowed.
 async fn until(
     wanted: StatusCode,
     before: &[StatusCode],
@@ -57,10 +58,10 @@ async fn until(
     }
 }
 
-/// It is the disk of the leader.
+/// The leader's disk fills up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_of_one_node_stops_nobody() {
-    let test = "full_disks::a_full_disk_of_one_node_stops_nobody";
+async fn one_full_disk_does_not_stop_the_cluster() {
+    let test = "full_disks::one_full_disk_does_not_stop_the_cluster";
     let Some(small) = apart(test) else { return };
     let mut cluster = start(&small, &[0]).await;
     let load = Load::begin(&cluster).await;
@@ -74,7 +75,7 @@ async fn a_full_disk_of_one_node_stops_nobody() {
     assert!(seen.iter().all(|seen| seen.gap < GOES_ON), "{seen:?}");
     std::fs::remove_file(&filler).unwrap();
     if cluster.server(0).http_get("/livez").await.is_none() {
-        println!("the node with the full disk has ended, and is started again");
+        println!("the node with the full disk has exited; restarting it");
         cluster.kill(0);
         cluster.restart(0).await;
     }
@@ -83,8 +84,8 @@ async fn a_full_disk_of_one_node_stops_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_full_disks_refuse_uploads_and_still_read_and_delete() {
-    let test = "full_disks::two_full_disks_refuse_uploads_and_still_read_and_delete";
+async fn two_full_disks_reject_uploads_but_allow_reads_and_deletes() {
+    let test = "full_disks::two_full_disks_reject_uploads_but_allow_reads_and_deletes";
     let Some(small) = apart(test) else { return };
     let (ok, full) = (StatusCode::OK, StatusCode::INSUFFICIENT_STORAGE);
     let cluster = start(&small, &[1, 2]).await;
@@ -113,7 +114,7 @@ async fn two_full_disks_refuse_uploads_and_still_read_and_delete() {
 
     std::fs::remove_file(filler).unwrap();
     let back = until(ok, &[full], async || put(0, "large", 3_000_000).await).await;
-    println!("two full disks: 507 after {noticed:.1?}; uploads {back:.1?} after there is room");
+    println!("two full disks: 507 after {noticed:.1?}; uploads resume {back:.1?} after space is freed");
     cluster.equal().await;
     for node in 0..3 {
         verify(&known, cluster.server(node)).await;

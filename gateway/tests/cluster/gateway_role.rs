@@ -1,4 +1,4 @@
-//! `--role gateway`: S3 for all data from a process that keeps nothing.
+//! `--role gateway`: a stateless process that serves S3 for all data.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -47,9 +47,9 @@ fn gateways(server: &Server) -> usize {
     status["gateways"].as_array().unwrap().len()
 }
 
-/// A gateway beside the application. Machines fail, and it is started again at any time.
+/// A gateway runs next to the application. Nodes fail, and the gateway may restart at any time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_serves_while_any_node_is_away_and_starts_again_without_the_one_it_joined_through()
+async fn gateway_serves_and_restarts_while_any_node_is_offline()
  {
     let mut cluster = Cluster::start().await;
     let known = Known::default();
@@ -62,7 +62,7 @@ async fn a_gateway_serves_while_any_node_is_away_and_starts_again_without_the_on
         fill(&serving, &known, 12 * (1 + away as u32)).await;
         verify(&known, &serving).await;
         if away == 0 {
-            // The address of the node that is away comes first in its settings.
+            // The offline node's address is the first one in the gateway's settings.
             serving.kill();
             serving = setup.start().await.unwrap();
             verify(&known, &serving).await;
@@ -74,7 +74,7 @@ async fn a_gateway_serves_while_any_node_is_away_and_starts_again_without_the_on
     assert!(!setup.data_dir.exists());
     assert_eq!((gateways(cluster.any()), gateways(&serving)), (1, 1));
     let nodes = cluster.status()["nodes"].as_array().unwrap().len();
-    assert_eq!(nodes, 3, "a gateway is no node");
+    assert_eq!(nodes, 3, "a gateway is not a node");
 
     serving.kill();
     let killed = Instant::now();
@@ -87,9 +87,10 @@ async fn a_gateway_serves_while_any_node_is_away_and_starts_again_without_the_on
     }
 }
 
-/// The token stands in the settings of many machines. Whoever finds it there gets a gateway, and only until it is revoked.
+/// The token is stored in the settings of many machines. Anyone who finds it can start only a
+/// gateway, and only until it is revoked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_for_gateways_makes_no_node_and_can_be_revoked() {
+async fn gateway_token_cannot_add_a_node_and_can_be_revoked() {
     let dir = tempfile::tempdir().unwrap();
     let first = setup(dir.path().join("node-0"));
     let node = first.start().await.unwrap();

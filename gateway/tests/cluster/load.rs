@@ -1,11 +1,11 @@
-//! One client of each node, all at work on the same bucket while something fails.
+//! One client per node, all working on the same bucket during a fault.
 //!
 //! ```text
-//!   put an object of its own -> put the next number under a key of its own -> read a number that some client wrote     again and again
+//!   put an object of its own -> put the next number under a key of its own -> read a number that some client wrote     repeat
 //! ```
 //! Always true:
-//! * an answer is a success or 503; anything else ends the test;
-//! * who reads a number gets the last one that was acknowledged before it asked, or a later one.
+//! * every response is a success or 503. Anything else fails the test;
+//! * a read returns the last number that was acknowledged before the read started, or a later one.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -17,18 +17,18 @@ use parking_lot::Mutex;
 
 use super::world::{Cluster, verify};
 
-/// The promise is two seconds. The rest is for a machine that runs other tests, too.
+/// The guarantee is two seconds. The rest is slack for a machine that also runs other tests.
 pub const GOES_ON: Duration = Duration::from_secs(6);
 const NUMBERS: usize = 4;
 /// From the end of a fault until a node serves again.
 const BACK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Numbers under one key, which only grow.
+/// The increasing numbers written under one key.
 #[derive(Default)]
 struct Number {
     last: u64,
     acknowledged: u64,
-    /// Answered 503: they may be written, even later.
+    /// Writes that got a 503. They may still take effect, even later.
     unknown: BTreeSet<u64>,
 }
 
@@ -43,11 +43,11 @@ pub struct Load {
 #[derive(Debug)]
 pub struct Seen {
     pub served: u32,
-    /// Answers with 503.
+    /// Responses with status 503.
     pub refused: u32,
     /// The longest time without a success, until the fault ended.
     pub gap: Duration,
-    /// The longest that a 503 took.
+    /// The latency of the slowest 503.
     pub slowest: Duration,
     /// From the end of the fault to a success.
     pub back: Duration,
@@ -69,12 +69,12 @@ impl Load {
         load
     }
 
-    /// The fault is over: each client goes on until it is served.
+    /// Marks the end of the fault. Each client continues until it is served.
     pub fn end(&self) {
         *self.ended.lock() = Some(Instant::now());
     }
 
-    /// Works through these nodes until `end`, while `fault` runs.
+    /// Runs clients against these nodes while `fault` runs, until `end`.
     pub async fn during<T>(
         &self,
         cluster: &Cluster,
@@ -185,7 +185,7 @@ impl Load {
         true
     }
 
-    /// Everything that was acknowledged is there, through every node.
+    /// Checks that every acknowledged write is readable through every node.
     pub async fn verify(&self, cluster: &Cluster) {
         for (node, server) in cluster.servers.iter().enumerate() {
             let Some(server) = server else { continue };
@@ -193,7 +193,7 @@ impl Load {
             for (writer, keys) in self.numbers.iter().enumerate() {
                 for key in 0..keys.len() {
                     let is_read = self.read_number(&server.s3(), node, writer, key).await;
-                    assert!(is_read, "node {node} answers 503");
+                    assert!(is_read, "node {node} returns 503");
                 }
             }
         }

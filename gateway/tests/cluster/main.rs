@@ -1,7 +1,8 @@
-//! Three real servers are one store: any of them may die, hang or lose its disk, and nothing acknowledged is lost.
+//! Three real servers form one store. Any of them may crash, hang or lose its disk without losing
+//! acknowledged data.
 //!
-//! `MINIKV_CLUSTER_KILLS` sets how many leaders are killed under load; by default 3. `MINIKV_CLUSTER_FAULTS=full` tries every fault of
-//! the network, longer pauses and slower disks.
+//! `MINIKV_CLUSTER_KILLS` sets how many leaders are killed under load (default 3).
+//! `MINIKV_CLUSTER_FAULTS=full` runs every network fault, longer pauses and slower disks.
 
 #![allow(
     clippy::disallowed_methods,
@@ -31,7 +32,7 @@ mod status;
 mod upgrade;
 mod world;
 
-/// Whether to try everything, and not only what is quick.
+/// Whether to run all cases, not only the quick ones.
 fn is_full() -> bool {
     std::env::var("MINIKV_CLUSTER_FAULTS").is_ok_and(|faults| faults == "full")
 }

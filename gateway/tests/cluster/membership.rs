@@ -1,4 +1,4 @@
-//! How a store becomes a cluster, and who may join it.
+//! How a store becomes a cluster, and which nodes may join it.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -8,9 +8,10 @@ use minikv_tests::server::free_port;
 
 use super::world::{Cluster, fill, invitation, set, setup, verify};
 
-/// A store that ran alone for months becomes the first of three nodes. Its data stays where it is, and then lies on all of them.
+/// A store that ran alone for months becomes the first of three nodes. Its data stays in place and
+/// is replicated to all of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_store_becomes_a_cluster_with_one_restart() {
+async fn single_store_becomes_a_cluster_with_one_restart() {
     let dir = tempfile::tempdir().unwrap();
     let mut alone = setup(dir.path().join("node-0"));
     let cluster_settings = std::mem::take(&mut alone.settings);
@@ -39,7 +40,7 @@ async fn a_single_store_becomes_a_cluster_with_one_restart() {
         others.push(joining.start().await.unwrap());
     }
     wait_for_copies(&others[0]).await;
-    // A member needs no flag to go on, and is never served alone.
+    // A member needs no flag to rejoin, and never runs as a standalone store.
     alone
         .settings
         .retain(|(name, _)| name != "MINIKV_ADVERTISE_ADDR");
@@ -62,10 +63,10 @@ async fn wait_for_copies(server: &minikv_tests::server::Server) {
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    panic!("the data does not lie on three nodes");
+    panic!("the data is not replicated to three nodes");
 }
 
-/// What `minikv server` says when it does not start.
+/// The error output of a `minikv server` that fails to start.
 fn refusal(setup: &minikv_tests::server::Setup) -> String {
     let output = Command::new(&setup.binary)
         .args([
@@ -83,9 +84,10 @@ fn refusal(setup: &minikv_tests::server::Setup) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// A disk that is not mounted looks like an empty directory. A cluster's node must not begin a new store there.
+/// An unmounted disk looks like an empty directory. A cluster node must not create a new store
+/// there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_knows_its_cluster_begins_no_store_on_an_empty_disk() {
+async fn node_with_a_cluster_id_creates_no_store_on_an_empty_disk() {
     let dir = tempfile::tempdir().unwrap();
     let first = setup(dir.path().join("node-0"));
     let server = first.start().await.unwrap();
@@ -104,11 +106,11 @@ async fn a_node_that_knows_its_cluster_begins_no_store_on_an_empty_disk() {
     assert!(!unmounted.data_dir.join("identity").exists());
 }
 
-/// The address beside the token is wrong, and the operator presses Ctrl-C.
+/// The address after the token is wrong, and the operator presses Ctrl-C.
 #[test]
-fn a_server_that_waits_to_join_can_be_stopped() {
+fn server_waiting_to_join_can_be_stopped() {
     let dir = tempfile::tempdir().unwrap();
-    // Takes connections and never answers.
+    // Accepts connections and never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap();
     let joining = setup(dir.path().join("node"));
@@ -138,7 +140,8 @@ fn a_server_that_waits_to_join_can_be_stopped() {
     assert!(ended.is_some(), "it still waits");
 }
 
-/// A store has objects that a cluster would not have, and a guessed or changed token is none.
+/// An existing store has objects that the cluster does not have, and a guessed or modified token is
+/// invalid.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_an_empty_disk_with_a_genuine_token_joins() {
     let dir = tempfile::tempdir().unwrap();
@@ -165,9 +168,9 @@ async fn only_an_empty_disk_with_a_genuine_token_joins() {
     assert_eq!(nodes.as_array().unwrap().len(), 1, "{nodes}");
 }
 
-/// A machine is taken out of service: its data moves first, then it goes.
+/// A machine is decommissioned: its data is moved first, and then it is removed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drained_node_can_be_removed_and_nothing_is_lost() {
+async fn drained_node_can_be_removed_without_data_loss() {
     let mut cluster = Cluster::start().await;
     let known = Known::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
@@ -221,9 +224,10 @@ async fn three_copies_become_five_and_then_two_nodes_may_die() {
     verify(&known, cluster.server(4)).await;
 }
 
-/// As a Deployment tool starts them: all at once, with the same settings, and again with an empty disk when one was lost.
+/// Starts nodes as a deployment tool does: all at once with the same settings, and again with an
+/// empty disk after one is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn machines_that_are_started_together_are_one_cluster() {
+async fn machines_started_together_form_one_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let http = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let setups: Vec<_> = (0..3)
@@ -265,6 +269,6 @@ async fn machines_that_are_started_together_are_one_cluster() {
     let there = there.filter(|node| node["state"] == "active").count();
     assert_eq!(
         there, 3,
-        "the new disk has taken the place of the old one: {status:#}"
+        "the new disk has replaced the old one: {status:#}"
     );
 }

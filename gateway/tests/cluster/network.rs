@@ -1,14 +1,15 @@
-//! Three hosts and the clients' one, each with a network of its own, joined by a switch that loses and delays packets when told to.
+//! Three node hosts and one client host, each with its own network, connected by a switch that
+//! drops and delays packets on demand.
 //!
 //! ```text
 //!   node 0   192.0.2.1 ── TUN device ──┐
-//!   node 1   192.0.2.2 ── TUN device ──┤  this process: each packet goes the way from one host to another,
+//!   node 1   192.0.2.2 ── TUN device ──┤  this process: each packet takes the link from one host to another,
 //!   node 2   192.0.2.3 ── TUN device ──┤  which may be cut, lossy or slow
 //!   clients  192.0.2.4 ── TUN device ──┘
 //! ```
-//! The switch is our own because few kernels of test machines have `netem`.
+//! The switch is implemented here because the kernels of few test machines have `netem`.
 //!
-//! Elsewhere: the namespaces in which all this lies (`apart`).
+//! Elsewhere: the namespaces that contain all of this (`apart`).
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -29,10 +30,10 @@ const CLIENTS: usize = 3;
 const HOSTS: usize = 4;
 const MTU: usize = 1500;
 
-/// From one host to another; the way back is another one.
+/// A one-way link between two hosts. The reverse direction is a separate link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Way {
-    /// Of 100 packets so many are lost. 100: the way is cut.
+    /// Packet loss in percent. 100 means that the link is cut.
     pub loss: u64,
     pub delay: Duration,
 }
@@ -48,7 +49,7 @@ pub struct Network {
     devices: Vec<File>,
 }
 
-/// A packet on a slow way: when it arrives, and where.
+/// A packet on a slow link, with its arrival time and destination.
 type Late = (Instant, usize, Vec<u8>);
 
 fn address(host: usize) -> String {
@@ -63,12 +64,12 @@ fn destination(packet: &[u8]) -> Option<usize> {
     }
 }
 
-/// Makes a TUN device in the network of this process. It is gone when the file is closed.
+/// Creates a TUN device in this process's network namespace. Closing the file removes it.
 fn device(name: &str) -> std::io::Result<File> {
     use rustix::ioctl::{Setter, ioctl, opcode};
     /// TUNSETIFF; its argument is a `struct ifreq`: a name of 16 bytes, then flags.
     const SET_INTERFACE: rustix::ioctl::Opcode = opcode::write::<std::ffi::c_int>(b'T', 202);
-    /// IFF_TUN | IFF_NO_PI: IP packets, and nothing in front of them.
+    /// IFF_TUN | IFF_NO_PI: raw IP packets without a prefix.
     const FLAGS: u16 = 0x1001;
     let file = File::options()
         .read(true)
@@ -133,7 +134,7 @@ impl Network {
         network
     }
 
-    /// Carries what a host sends, until the process ends.
+    /// Forwards a host's packets until the process exits.
     fn carry(&self, from: usize, late: &Sender<Late>) {
         let mut packet = [0; MTU];
         let mut random = from as u64 + 1;
@@ -186,7 +187,7 @@ impl Network {
         self.ways.lock()[from][to] = way;
     }
 
-    /// Between this node and the other ones; its clients still reach it.
+    /// Sets the links between this node and the other nodes. Clients can still reach it.
     pub fn set_around(&self, node: usize, way: Way) {
         for other in (0..CLIENTS).filter(|other| *other != node) {
             self.set(node, other, way);

@@ -1,4 +1,4 @@
-//! Events of a cluster: one node delivers them for all.
+//! Event notifications in a cluster, where one node delivers for all.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use super::gateway_role::{gateway, gateway_invitation};
 use super::receiver::Receiver;
 use super::world::Cluster;
 
-/// Sends a PUT until it is answered 200, as clients do: the node that led may have just been killed.
+/// Retries a PUT until it gets 200, as clients do, because the leader may have just been killed.
 async fn put(server: &Server, path: &str, body: &str) {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
@@ -34,9 +34,10 @@ fn delivering(cluster: &Cluster) -> Option<usize> {
     servers.position(|server| server.as_ref().and_then(leads) == Some(true))
 }
 
-/// The rule comes through a gateway, which neither delivers nor changes group 0 by itself. Then the node that delivers is killed, twice.
+/// The rule is set through a gateway, which neither delivers events nor changes group 0 itself.
+/// Then the delivering node is killed twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_node_delivers_when_the_one_that_did_is_killed() {
+async fn another_node_takes_over_when_the_delivering_node_is_killed() {
     let mut cluster = Cluster::start().await;
     cluster.any().command(&["cluster", "upgrade"]).unwrap();
     let receiver = Receiver::start();

@@ -1,6 +1,6 @@
-//! Nodes that cannot reach each other, on hosts with a network of their own.
+//! Network partitions between nodes on hosts with separate networks.
 //!
-//! Elsewhere: the network (`network`), what clients do and check meanwhile (`load`).
+//! Elsewhere: the network (`network`), the client workload and its checks (`load`).
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +10,11 @@ use super::load::{GOES_ON, Load};
 use super::network::{CUT, Network, Way};
 use super::world::Cluster;
 
-/// What the clients of the node see that led when the fault began.
+/// The behavior that clients see on the node that was the leader when the fault started.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Leader {
     ServesOn,
-    /// It has a majority now and then.
+    /// It has a majority intermittently.
     Struggles,
     /// It reaches no majority.
     Refuses,
@@ -24,7 +24,7 @@ struct Fault {
     name: &'static str,
     seconds: u32,
     leader: Leader,
-    /// Called at each second, with the node that led at the beginning.
+    /// Called every second with the initial leader.
     at: fn(&Network, usize, u32),
 }
 
@@ -100,11 +100,11 @@ const OTHERS: [Fault; 4] = [
     },
 ];
 
-/// Clients write and read through every node. The side with a majority goes on, the other one answers 503 and nothing old, and after
-/// healing every node has everything.
+/// Clients write and read through every node. The majority side stays available, and the minority
+/// side returns 503 and no stale data. After healing, every node has everything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_cut_off_answers_nothing_old_and_the_others_go_on() {
-    let test = "partitions::a_node_that_is_cut_off_answers_nothing_old_and_the_others_go_on";
+async fn isolated_node_serves_no_stale_data_and_the_majority_continues() {
+    let test = "partitions::isolated_node_serves_no_stale_data_and_the_majority_continues";
     let Some(dir) = apart(test) else { return };
     let network = Network::new(&dir);
     let hosts = network.clone();
@@ -147,12 +147,12 @@ async fn endure(fault: &Fault, network: &Network, cluster: &Cluster, load: &Load
         let led = if node == leader { "led" } else { "   " };
         println!("  node {node} {led} {seen:.1?}");
     }
-    // What it had sent before may still be acknowledged.
+    // Writes that it sent before the fault may still be acknowledged.
     let alone = Duration::from_secs(u64::from(fault.seconds) - 1);
     for (node, seen) in seen.iter().enumerate() {
         match fault.leader {
             Leader::Refuses if node == leader => {
-                assert!(seen.gap > alone, "the leader alone goes on: {seen:?}");
+                assert!(seen.gap > alone, "the isolated leader kept serving: {seen:?}");
             }
             Leader::Struggles if node == leader => {}
             _ => assert!(seen.gap < GOES_ON, "node {node}: {seen:?}"),

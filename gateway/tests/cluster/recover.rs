@@ -1,4 +1,4 @@
-//! Two of three machines are lost for good.
+//! Two of three machines are permanently lost.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -8,10 +8,11 @@ use minikv_tests::server::free_port;
 
 use super::world::{Cluster, invitation, set, setup, verify};
 
-/// The third one goes on with everything that was acknowledged while all were there, also if it was restarted before. A lost one that comes
-/// back is refused, and new ones take the places.
+/// The third continues with everything that was acknowledged while all three were up, even if it
+/// was restarted earlier. A lost node that returns is rejected, and new nodes replace the lost
+/// ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_node_goes_on_after_the_others_are_lost() {
+async fn last_node_continues_after_the_others_are_lost() {
     let mut cluster = Cluster::start().await;
     let known = Known::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
@@ -21,7 +22,7 @@ async fn the_last_node_goes_on_after_the_others_are_lost() {
         let put = known.put(&s3, &format!("k{key}"), size).await;
         assert!(put.unwrap().ok().is_some());
     }
-    // The last copy of a large object may arrive after the answer.
+    // The last copy of a large object may arrive after the response.
     tokio::time::sleep(Duration::from_secs(3)).await;
     let recover = ["cluster", "recover", "--lost", "1,2", "--yes"];
     let refused = cluster.server(2).command(&recover).unwrap_err();
@@ -66,9 +67,10 @@ async fn the_last_node_goes_on_after_the_others_are_lost() {
     verify(&known, cluster.any()).await;
 }
 
-/// The operator restarts the last node first, as one does. It waits for a majority then, and still takes this one command.
+/// The operator first restarts the last node, as is common. It then waits for a majority, but still
+/// accepts this one command.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_waits_for_a_majority_takes_the_command() {
+async fn node_waiting_for_a_majority_accepts_recover() {
     let mut cluster = Cluster::start().await;
     let known = Known::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
@@ -80,7 +82,7 @@ async fn a_node_that_waits_for_a_majority_takes_the_command() {
     let mut last = cluster.setups[2].clone();
     let http = format!("127.0.0.1:{}", free_port());
     set(&mut last, "MINIKV_HTTP_ADDR", &http);
-    // With the keys that are in its data directory.
+    // Uses the keys in the node's data directory.
     let recover = || {
         Command::new(&last.binary)
             .args(["cluster", "recover", "--lost", "1,2", "--yes", "--json"])

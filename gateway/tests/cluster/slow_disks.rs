@@ -1,4 +1,4 @@
-//! Every fsync takes long, or a node does nothing for a while.
+//! Every fsync is slow, or a node pauses for a while.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -10,7 +10,8 @@ use super::is_full;
 use super::load::{GOES_ON, Load};
 use super::world::Cluster;
 
-/// Runs a program whose fsyncs return so much later. The program keeps the process id, and its other calls are not slowed.
+/// The command prefix that delays a program's fsyncs by this much. The program keeps the process
+/// ID, and its other calls are not slowed.
 fn strace(fsync: Duration) -> Vec<String> {
     let line = format!(
         "strace --daemonize --follow-forks --seccomp-bpf -qq --output=/dev/null --trace=fsync,fdatasync \
@@ -20,7 +21,7 @@ fn strace(fsync: Duration) -> Vec<String> {
     line.split(' ').map(str::to_owned).collect()
 }
 
-/// Reports the test as skipped if it cannot.
+/// Reports the test as skipped if disks cannot be slowed.
 fn can_slow_disks() -> bool {
     let line = strace(Duration::from_millis(1));
     let tried = Command::new(&line[0]).args(&line[1..]).arg("true").output();
@@ -33,7 +34,7 @@ fn can_slow_disks() -> bool {
     false
 }
 
-/// Three nodes, of which these have a slow disk.
+/// Starts three nodes. Those in `slow` have a slow disk.
 async fn start(slow: &[usize], fsync: Duration) -> (Cluster, Load) {
     let mut cluster = Cluster::start().await;
     let load = Load::begin(&cluster).await;
@@ -42,7 +43,7 @@ async fn start(slow: &[usize], fsync: Duration) -> (Cluster, Load) {
         let started = cluster.setups[node].start_under(&strace(fsync)).await;
         cluster.servers[node] = Some(started.unwrap());
     }
-    // Until there are leaders, and the nodes have measured their disks.
+    // Wait until there are leaders and the nodes have measured their disks.
     load.during(&cluster, &[0, 1, 2], tokio::time::sleep(15 * fsync))
         .await;
     (cluster, load)
@@ -55,7 +56,7 @@ fn terms(cluster: &Cluster) -> u64 {
     groups.map(|group| group["term"].as_u64().unwrap()).sum()
 }
 
-/// The medians of nine small PUTs and GETs. An answer with 503 does not count.
+/// The median latencies of nine small PUTs and GETs. 503 responses are not counted.
 async fn usual_put_and_get(cluster: &Cluster) -> [Duration; 2] {
     let s3 = cluster.any().s3();
     let (mut puts, mut gets) = (Vec::new(), Vec::new());
@@ -89,7 +90,7 @@ async fn until_listed(cluster: &Cluster, since: Instant) -> Duration {
 
 /// Hard disks, or three nodes on one disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_disks_make_writes_slow_and_cause_no_storm_of_elections() {
+async fn slow_disks_slow_writes_but_cause_no_election_storm() {
     if !can_slow_disks() {
         return;
     }
@@ -107,7 +108,7 @@ async fn slow_disks_make_writes_slow_and_cause_no_storm_of_elections() {
         println!(
             "fsyncs of {fsync:?}: PUT {put:.0?}, GET {get:.0?}, {elections} elections, {seen:.1?}"
         );
-        assert!(put >= fsync, "a PUT is answered before its fsync: {put:?}");
+        assert!(put >= fsync, "a PUT was acknowledged before its fsync: {put:?}");
         let status = cluster.status();
         let groups = status["groups"].as_array().unwrap();
         // A busy machine may cause one in each group.
@@ -118,7 +119,7 @@ async fn slow_disks_make_writes_slow_and_cause_no_storm_of_elections() {
         let others = [(leader + 1) % 3, (leader + 2) % 3];
         let listed = until_listed(&cluster, Instant::now());
         let (seen, listed) = load.during(&cluster, &others, listed).await;
-        println!("{listed:.1?} after a leader was killed every group answers: {seen:.1?}");
+        println!("every group responds {listed:.1?} after a leader was killed: {seen:.1?}");
         load.verify(&cluster).await;
     }
 }
@@ -137,9 +138,9 @@ async fn one_slow_disk_does_not_set_the_pace() {
     load.verify(&cluster).await;
 }
 
-/// A disk that hangs, a machine that swaps.
+/// Simulates a hanging disk or a swapping machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_does_nothing_for_a_while_slows_nobody_for_long() {
+async fn paused_node_does_not_stall_the_others_for_long() {
     let cluster = Cluster::start().await;
     let load = Load::begin(&cluster).await;
     let pauses: &[u64] = if is_full() {
@@ -157,7 +158,7 @@ async fn a_node_that_does_nothing_for_a_while_slows_nobody_for_long() {
         };
         let (seen, ()) = load.during(&cluster, &others, pause).await;
         println!(
-            "node {node} stands still for {seconds} s: {seen:.1?}, all copies equal {:.1?} after it",
+            "node {node} paused for {seconds} s: {seen:.1?}, all copies equal {:.1?} after it",
             cluster.equal().await
         );
         assert!(seen.iter().all(|seen| seen.gap < GOES_ON), "{seen:?}");

@@ -1,14 +1,14 @@
-//! One node after the other gets the next version of minikv, while clients work.
+//! Upgrades one node at a time to the next version of minikv, under client load.
 
 use std::time::Duration;
 
 use super::load::{GOES_ON, Load};
 use super::world::{Cluster, set};
 
-/// See `serve::node_options`: only test builds know it.
+/// See `serve::node_options`. Only test builds support it.
 const NEXT_VERSION: &str = "TEST_NEXT_CLUSTER_VERSION";
 
-/// Stops a node in order and starts another build on its disk.
+/// Shuts a node down cleanly and starts another build on its disk.
 async fn exchange(cluster: &mut Cluster, load: &Load, node: usize, is_next: bool) {
     let old = cluster.servers[node].take().unwrap();
     match is_next {
@@ -29,9 +29,10 @@ async fn exchange(cluster: &mut Cluster, load: &Load, node: usize, is_next: bool
     assert!(seen.iter().all(|seen| seen.gap < GOES_ON), "{seen:?}");
 }
 
-/// Until the operator says that the cluster is upgraded, the old version may return. After that it is refused.
+/// Until the operator finalizes the upgrade, a node may go back to the old version. After that, the
+/// old version is rejected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_is_upgraded_node_by_node_and_can_go_back_until_that_is_ended() {
+async fn rolling_upgrade_can_be_rolled_back_until_finalized() {
     if std::env::var_os("MINIKV_BINARY").is_some() {
         minikv_core::skipped::report(
             "MINIKV_BINARY is set, and only a test build can act as the next version",

@@ -1,4 +1,4 @@
-//! Three servers on this machine that are one cluster, each with a directory, a port for the others, and a client.
+//! A cluster of three servers on this machine, each with a directory, a peer port and a client.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ pub fn set(setup: &mut Setup, name: &str, value: &str) {
     setup.settings.push((name.to_owned(), value.to_owned()));
 }
 
-/// A node that listens for others on a port of its own.
+/// A node that listens for peers on its own port.
 pub fn setup(data_dir: PathBuf) -> Setup {
     let mut setup = Setup {
         binary: server::binary(env!("CARGO_BIN_EXE_minikv")),
@@ -78,7 +78,7 @@ impl Cluster {
         cluster
     }
 
-    /// Lets another node join.
+    /// Adds another node.
     pub async fn grow(&mut self) {
         let number = self.setups.len();
         let data_dir = self.dir.path().join(format!("node-{number}"));
@@ -131,7 +131,7 @@ impl Cluster {
         self.has_copies(3).await;
     }
 
-    /// Waits until every group has so many voters.
+    /// Waits until every group has this many voters.
     pub async fn has_copies(&self, copies: usize) {
         let deadline = Instant::now() + Duration::from_secs(60);
         loop {
@@ -143,13 +143,13 @@ impl Cluster {
             if !groups.is_empty() && groups.iter().all(is_whole) {
                 return;
             }
-            assert!(Instant::now() < deadline, "groups still move: {status:#}");
+            assert!(Instant::now() < deadline, "groups are still moving: {status:#}");
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }
 }
 
-/// A test that fails says what the nodes said.
+/// A failing test prints the nodes' logs.
 impl Drop for Cluster {
     fn drop(&mut self) {
         if !std::thread::panicking() {
@@ -164,7 +164,7 @@ impl Drop for Cluster {
     }
 }
 
-/// What is answered 503 is written again, as clients do: the node that led may have just been killed.
+/// Retries writes that get a 503, as clients do, because the leader may have just been killed.
 pub async fn fill(server: &Server, known: &Known, from: u32) {
     let deadline = Instant::now() + Duration::from_secs(30);
     for key in from..from + 12 {
@@ -182,7 +182,8 @@ pub async fn fill(server: &Server, known: &Known, from: u32) {
     }
 }
 
-/// Reads everything through this node. What is answered 503 is asked again, as clients do: an election may be under way.
+/// Reads everything through this node. Retries after a 503, as clients do, because an election may
+/// be in progress.
 pub async fn verify(known: &Known, server: &Server) {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {

@@ -110,7 +110,7 @@ const WHICH_SERVER: &str = "\
 When you run a command in the directory where the server was started, it finds the server's address and credentials automatically.
 Elsewhere, pass the server's data directory with `--data-dir`, or set the address and credentials with the first five options.";
 
-/// Heading in `--help` of the options that all commands for a server share.
+/// The `--help` heading of the options shared by all commands that connect to a server.
 const SHARED: &str = "Server";
 
 pub fn page() -> String {
@@ -165,7 +165,7 @@ fn leaves<'a>(command: &'a Command, path: &str, all: &mut Vec<(String, &'a Comma
     }
 }
 
-/// The line of `minikv --help` as a table.
+/// Converts the exit code line of `minikv --help` into a table.
 fn exit_codes(root: &Command) -> String {
     let help = root.get_after_help().unwrap().to_string();
     let codes = help.split("Exit codes: ").nth(1).unwrap();
@@ -217,7 +217,7 @@ fn section(name: &str, command: &Command) -> String {
     text
 }
 
-/// In `--help` an explanation stands beside the command; in a shell it must be a comment.
+/// `--help` puts the explanation next to the command. In a shell it must be a comment.
 fn example(line: &str) -> String {
     let line = line.trim_start();
     match line.split_once("   ") {
@@ -230,7 +230,7 @@ fn example(line: &str) -> String {
     }
 }
 
-/// Option and meaning of each: those that commands share, or the others.
+/// The name and description of each option: either the shared options or the command's own.
 fn options(command: &Command, shared: bool) -> Vec<(String, String)> {
     let mut rows = Vec::new();
     for arg in command.get_arguments() {

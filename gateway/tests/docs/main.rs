@@ -1,4 +1,4 @@
-//! Pages under `docs/` that are written from the program itself: settings, commands, metrics.
+//! Pages under `docs/` that are generated from the program: settings, commands and metrics.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -27,16 +27,16 @@ fn compare(page: &str, now: &str) {
 }
 
 #[test]
-fn configuration_page_says_what_the_settings_say() {
+fn configuration_page_matches_the_settings() {
     compare("docs/configuration.md", &configuration::page());
 }
 
 #[test]
-fn cli_page_says_what_the_commands_say() {
+fn cli_page_matches_the_commands() {
     compare("docs/cli.md", &cli::page());
 }
 
 #[test]
-fn metrics_page_says_what_a_server_shows() {
+fn metrics_page_matches_the_server_metrics() {
     compare("docs/metrics.md", &metrics::page());
 }

@@ -20,7 +20,7 @@ scrape_configs:
 ```
 ";
 
-/// A title, the prefixes of its metrics' names, and queries with what each tells.
+/// A title, the prefixes of its metric names, and example queries with their descriptions.
 type Topic = (
     &'static str,
     &'static [&'static str],
@@ -187,7 +187,8 @@ fn row(metric: &Metric) -> String {
         .iter()
         .filter(|(name, _)| *name != "le")
         .map(|(name, values)| {
-            // Operations, groups, versions and jobs are many; the other labels have a few fixed words.
+            // Operations, groups, versions and jobs have many values. The other labels have a few
+            // fixed ones.
             if ["api", "group", "version", "code_class", "name"].contains(&name.as_str()) {
                 return format!("`{name}`");
             }

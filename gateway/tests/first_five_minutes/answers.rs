@@ -1,8 +1,8 @@
-//! Answers that leave no room for a wrong guess: what was stored where, and whose buckets there are.
+//! Command output that is unambiguous about what was stored where, and who owns each bucket.
 
 use crate::process::{Server, ok, run, text};
 
-/// Both command lines are complete, and probably mean something else.
+/// Both command lines are valid, but the user probably meant something else.
 #[test]
 fn put_says_what_was_stored_where() {
     let dir = tempfile::tempdir().unwrap();
@@ -56,7 +56,7 @@ fn root_sees_the_buckets_of_all_with_their_owners() {
     assert_eq!(lines(&[]), [["demo", "root"], ["photos", "Alice"]]);
     assert_eq!(lines(&alice), [["photos"]]);
 
-    // Without the HTTP port there is S3's answer, which has no other owners.
+    // Without the HTTP port, the command uses S3's response, which lists no other owners.
     let elsewhere = format!("http://{}", server.s3);
     let done = run(dir, &["bucket", "ls", "--http-endpoint", &elsewhere]);
     assert!(

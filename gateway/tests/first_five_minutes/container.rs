@@ -2,9 +2,10 @@
 
 use crate::process::{minikv, repository};
 
-/// Other containers reach the server, and data lies on the volume, unless MinIO's variables name another directory.
+/// Other containers can reach the server, and data is stored on the volume unless MinIO's variables
+/// specify another directory.
 #[test]
-fn the_image_serves_others_and_writes_to_its_volume() {
+fn image_listens_on_all_interfaces_and_writes_to_its_volume() {
     let docker = repository().join("docker");
     let dockerfile = std::fs::read_to_string(docker.join("Dockerfile")).unwrap();
     let settings = |more: &[(&str, &str)]| {

@@ -1,4 +1,4 @@
-//! A MinIO deployment starts minikv in MinIO's place, with its own command line and variables.
+//! A MinIO deployment starts minikv instead of MinIO, with its existing command line and variables.
 
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -14,9 +14,10 @@ use sha2::{Digest, Sha256};
 
 use crate::process::{Server, fails, http, minikv, ok, run};
 
-/// Data lies where MinIO was told to keep it, and commands beside the server find it there.
+/// Data is stored in the directory configured for MinIO, and commands on the same machine find it
+/// there.
 #[test]
-fn data_lies_where_minio_was_told() {
+fn data_is_stored_in_the_minio_volume() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     std::fs::create_dir(dir.join("mnt")).unwrap();
@@ -36,7 +37,7 @@ fn data_lies_where_minio_was_told() {
         .env("MINIO_VOLUMES", volume)
         .output();
     assert!(listed.unwrap().status.success());
-    // Prometheus asks where MinIO has its metrics, and from another machine.
+    // Prometheus scrapes MinIO's metrics paths from another machine.
     for path in [
         "/minio/v2/metrics/cluster",
         "/minio/metrics/v3/system/drive",
@@ -70,7 +71,7 @@ const ROOT: [(&str, &str); 2] = [
     ("MINIO_ROOT_PASSWORD", "a-secret-of-our-own"),
 ];
 
-/// What `mc admin user add ALIAS alice SECRET` sends, with these further headers.
+/// Sends the request of `mc admin user add ALIAS alice SECRET`, with these additional headers.
 fn add_alice(server: &Server, secret: &str, headers: &[(&str, &str)]) -> (u16, String) {
     let [(_, access_key), (_, secret_key)] = ROOT;
     let own = AccessKey::new(Principal::root(access_key), secret_key.into());
@@ -100,9 +101,9 @@ fn add_alice(server: &Server, secret: &str, headers: &[(&str, &str)]) -> (u16, S
     http(&server.s3, "PUT", path, &headers, &body)
 }
 
-/// The real mc does it in compat-tests/mc.
+/// compat-tests/mc tests this with the real mc.
 #[test]
-fn mc_admin_makes_users_from_this_machine_only_unless_it_is_opened() {
+fn mc_admin_is_local_only_unless_enabled() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let proxied = [("x-forwarded-for", "10.0.0.9")];
@@ -136,7 +137,7 @@ fn mc_admin_makes_users_from_this_machine_only_unless_it_is_opened() {
         .concat(),
     );
     assert!(alice("first-secret").status.success());
-    // Who did it, as if it had been `minikv user create`.
+    // The trail records the caller, as it would for `minikv user create`.
     let audit = [&["audit", "search", "--user", ROOT[0].1], &root[..]].concat();
     let by = Instant::now() + Duration::from_secs(20);
     while !ok(dir, &audit).contains("POST /admin/v1/users") {
@@ -151,9 +152,9 @@ fn mc_admin_makes_users_from_this_machine_only_unless_it_is_opened() {
     assert!(alice("second-secret").status.success());
 }
 
-/// The start ends before anything is written where it does not belong.
+/// Startup fails before anything is written to the wrong location.
 #[test]
-fn what_minio_would_do_otherwise_ends_the_start() {
+fn unsupported_minio_settings_fail_startup() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     for (name, value) in [
@@ -210,7 +211,8 @@ fn logged(dir: &Path, words: &str) {
     }
 }
 
-/// SIGHUP lets new users in and removed ones out. A new access key never loses the buckets of the old one silently.
+/// SIGHUP adds new users and drops removed ones. A new access key never silently loses the old
+/// key's buckets.
 #[test]
 fn users_change_without_a_restart_and_keep_their_buckets() {
     let dir = tempfile::tempdir().unwrap();
@@ -222,14 +224,14 @@ fn users_change_without_a_restart_and_keep_their_buckets() {
 
     config(user("alice", "") + &user("carol", ""));
     server.signal("HUP");
-    logged(dir, "read the settings again");
+    logged(dir, "reloaded the settings");
     ok(dir, &as_user("carol", &["bucket", "ls"]));
     assert_eq!(fails(dir, &as_user("bob", &["bucket", "ls"])).0, 4);
 
-    // The same user with a new key, and nothing that says so.
+    // The same user has a new key, but the config does not say so.
     config(user("alice2", "") + &user("carol", ""));
     server.signal("HUP");
-    logged(dir, "the settings were refused");
+    logged(dir, "the new settings were rejected");
     assert!(ok(dir, &as_user("alice", &["bucket", "ls"])).contains("photos"));
     server.stop();
     let refused = Server::try_start(dir, &["--config", "minikv.toml"])

@@ -29,7 +29,8 @@ fn empty_directory_becomes_a_store() {
     let server = Server::start(dir, &[]);
     std::fs::write(dir.join("hello.txt"), "hello\n").unwrap();
 
-    // Bucket demo is there; bucket kv comes with the first bare key.
+    // The bucket demo already exists. The bucket kv is created with the first key that names no
+    // bucket.
     assert!(ok(dir, &["bucket", "ls"]).contains("demo"));
     assert_eq!(ok(dir, &["ls"]), "");
     ok(dir, &["put", "hello", "hello.txt"]);
@@ -92,7 +93,7 @@ fn empty_directory_becomes_a_store() {
 
 /// Objects come back as they were stored.
 #[test]
-fn a_bucket_is_compressed_by_one_command() {
+fn one_command_enables_bucket_compression() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let _server = Server::start(dir, &[]);
@@ -179,7 +180,7 @@ fn secret_is_shown_on_demand_only() {
 
 /// Files in several parts, and input of unknown length.
 #[test]
-fn large_files_and_streams_come_back_whole() {
+fn large_files_and_streams_round_trip() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let _server = Server::start(dir, &[]);
@@ -211,7 +212,7 @@ fn large_files_and_streams_come_back_whole() {
     piped("demo/stream", &bytes[..40 << 20]);
     piped("demo/even", &bytes[..16 << 20]);
     piped("demo/empty", b"");
-    // A failed get leaves the file that was there.
+    // A failed get leaves the existing file intact.
     assert_eq!(fails(dir, &["get", "demo/absent", "large.back"]).0, 3);
     assert!(std::fs::read(dir.join("large.back")).unwrap() == bytes);
     let litter: Vec<_> = std::fs::read_dir(dir)
@@ -223,7 +224,7 @@ fn large_files_and_streams_come_back_whole() {
 
 /// The demo commands of config.example.toml.
 #[test]
-fn example_config_opens_the_demo() {
+fn example_config_enables_the_demo() {
     let dir = tempfile::tempdir().unwrap();
     let config = repository().join("config.example.toml");
     let server = Server::start(dir.path(), &["--config", config.to_str().unwrap()]);
@@ -262,7 +263,7 @@ fn example_config_opens_the_demo() {
         http(&server.http, "GET", "/s3/mybucket/hello", &[], b"").0,
         404
     );
-    // A request of a web page elsewhere (DNS rebinding).
+    // A request from a web page on another site (DNS rebinding).
     assert_eq!(
         http(
             &server.http,
@@ -361,9 +362,9 @@ fn slow_upload_is_cut_off() {
     );
 }
 
-/// The first start makes the key ring, readable for its owner only.
+/// The first start creates the key ring, readable only by its owner.
 #[test]
-fn key_ring_is_made_listed_and_rotated() {
+fn key_ring_is_created_listed_and_rotated() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     assert_eq!(fails(dir, &["key", "list"]).0, 3);

@@ -9,7 +9,7 @@ use crate::process::{Server, fails, http, minikv, ok, run};
 
 /// The error names the process that serves the directory.
 #[test]
-fn second_process_on_a_directory_is_refused() {
+fn second_process_on_a_directory_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let server = Server::start(dir, &[]);
@@ -26,7 +26,7 @@ fn second_process_on_a_directory_is_refused() {
         words.contains(&format!("process {}", server.child.id())) && words.contains("--data-dir"),
         "{words}"
     );
-    // Also when the port is what the second process fails on.
+    // The same applies when the second process fails on the port.
     let taken = [
         "server",
         "--s3-addr",
@@ -42,9 +42,10 @@ fn second_process_on_a_directory_is_refused() {
     assert!(run(dir, &["get", "k"]).status.success());
 }
 
-/// After SIGTERM the request in flight is answered, the process ends with 0, and the next start has everything.
+/// After SIGTERM, the in-flight request completes, the process exits with 0, and the next start has
+/// all data.
 #[test]
-fn sigterm_finishes_what_it_began() {
+fn sigterm_completes_in_flight_requests() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let server = Server::start(dir, &["--demo", "--log", "debug"]);
@@ -77,13 +78,13 @@ fn sigterm_finishes_what_it_began() {
         "first-last"
     );
     ok(dir, &["get", "k"]);
-    // The second start does not make the deleted bucket again.
+    // The second start does not recreate the deleted bucket.
     assert!(!ok(dir, &["bucket", "ls"]).contains("demo"));
 }
 
-/// Wrong settings are refused before anything is created.
+/// Invalid settings are rejected before anything is created.
 #[test]
-fn wrong_config_ends_with_78() {
+fn invalid_config_exits_with_78() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     std::fs::write(dir.join("odd.toml"), "s3_addr = \"127.0.0.1:9000\"\n").unwrap();
@@ -112,7 +113,7 @@ fn wrong_config_ends_with_78() {
         assert!(!words.contains("minioadmin"), "{words}");
     }
     assert!(!dir.join("minikv-data").exists(), "nothing was made");
-    // Weak credentials that an earlier start has kept are checked again.
+    // Weak credentials stored by an earlier start are checked again.
     let weak = [
         "--root-access-key",
         "minioadmin",
@@ -130,9 +131,9 @@ fn wrong_config_ends_with_78() {
     );
 }
 
-/// Neither a lock file next to somebody's documents, nor a store that was never used.
+/// Neither a lock file among the user's documents nor an unused store is left behind.
 #[test]
-fn a_refused_start_leaves_nothing_behind() {
+fn failed_start_leaves_nothing_behind() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     std::fs::create_dir(dir.join("documents")).unwrap();
@@ -153,9 +154,9 @@ fn a_refused_start_leaves_nothing_behind() {
     assert_eq!(names(&dir.join("documents")), ["thesis.txt"]);
 }
 
-/// They stay when later starts are not given any.
+/// They persist when later starts specify none.
 #[test]
-fn given_credentials_replace_the_kept_ones() {
+fn configured_credentials_replace_the_stored_ones() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let first = Server::start(dir, &[]);
@@ -188,9 +189,10 @@ fn given_credentials_replace_the_kept_ones() {
     drop(third);
 }
 
-/// The disk with the log is full, or the program that read it has ended. The store serves on.
+/// The disk with the log is full, or the program that read the log has exited. The server keeps
+/// serving.
 #[test]
-fn output_that_cannot_be_written_stops_nothing() {
+fn unwritable_output_does_not_stop_the_server() {
     let dir = tempfile::tempdir().unwrap();
     let full = || std::fs::File::options().write(true).open("/dev/full");
     let mut command = minikv(dir.path(), &["server", "--log", "debug"]);

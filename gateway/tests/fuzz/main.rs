@@ -1,9 +1,11 @@
-//! The fuzz targets, driven without a fuzzer: every file of `fuzz/corpus`, then mutations of them from a seed.
+//! Runs the fuzz targets without a fuzzer: on every file in `fuzz/corpus`, and then on seeded
+//! mutations of them.
 //!
-//! This finds what a few seconds on every run can find, on stable Rust. `MINIKV_FUZZ_SECONDS=600` makes it a fuzzer
-//! for a while, blind to coverage; `MINIKV_FUZZ_SEED` repeats a run, `MINIKV_FUZZ_TARGET` picks one target. What makes
-//! a target panic is written to `MINIKV_FUZZ_FINDINGS`, or to the temporary directory, and named: put it into the
-//! corpus, and it is a test. With a nightly toolchain `cargo fuzz run TARGET` drives the same functions by coverage.
+//! By default this runs for a few seconds, on stable Rust. `MINIKV_FUZZ_SECONDS=600` turns it into
+//! a fuzzer without coverage guidance. `MINIKV_FUZZ_SEED` repeats a run, and `MINIKV_FUZZ_TARGET`
+//! selects one target. An input that makes a target panic is written to `MINIKV_FUZZ_FINDINGS` or
+//! the temporary directory, and its path is printed. Add it to the corpus to make it a test. With a
+//! nightly toolchain, `cargo fuzz run TARGET` runs the same functions with coverage guidance.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -115,7 +117,7 @@ fn try_input((name, target): Target, data: &[u8]) {
         let file = dir.join(format!("{name}-{:x}", crc(data)));
         std::fs::write(&file, data).unwrap();
         panic!(
-            "{name} does not take {}: {:?}",
+            "{name} panicked on {}: {:?}",
             file.display(),
             String::from_utf8_lossy(data)
         );
@@ -130,7 +132,7 @@ fn crc(data: &[u8]) -> u64 {
 
 /// Replays the corpus, which contains every earlier finding.
 #[test]
-fn every_file_of_the_corpus_is_taken() {
+fn no_corpus_file_causes_a_panic() {
     for target in TARGETS {
         let files = corpus(target.0);
         assert!(!files.is_empty(), "{} has no corpus", target.0);
@@ -144,9 +146,9 @@ fn every_file_of_the_corpus_is_taken() {
     }
 }
 
-/// Mutated inputs are refused without a panic, and the asserted properties hold.
+/// Mutated inputs are rejected without a panic, and the asserted properties hold.
 #[test]
-fn mutations_of_the_corpus_are_taken() {
+fn no_corpus_mutation_causes_a_panic() {
     let seconds = setting("MINIKV_FUZZ_SECONDS", 0);
     let each = if seconds == 0 {
         Duration::from_millis(500)

@@ -1,4 +1,4 @@
-//! Who may, and what is refused.
+//! Authentication, authorization and rejected requests.
 
 use http::header::CONTENT_TYPE;
 use http::{Method, Request, Response, StatusCode};
@@ -22,7 +22,7 @@ async fn read(client: &Client, key: &str) -> Result<GetResponse, Status> {
 }
 
 #[tokio::test]
-async fn nothing_opens_without_a_right_key() {
+async fn every_call_requires_valid_credentials() {
     let world = World::start(&[]).await;
     let made = world.client.call::<PutResponse>("Put", put("kv/a", "1"));
     made.await.unwrap();
@@ -82,9 +82,9 @@ async fn nothing_opens_without_a_right_key() {
     assert!(read(&world.client.with(&bearer), "kv/a").await.is_ok());
 }
 
-/// The same rights as over HTTP and S3, and the same records of who did what.
+/// The same permissions and audit records as over HTTP and S3.
 #[tokio::test]
-async fn policies_decide_and_the_trail_remembers() {
+async fn policies_apply_and_calls_are_audited() {
     let world = World::start(&[]).await;
     let dir = world.home.path();
     let made = world.client.call::<PutResponse>("Put", put("kv/a", "1"));
@@ -135,9 +135,10 @@ async fn policies_decide_and_the_trail_remembers() {
     }
 }
 
-/// Policies judge what the message says. Its request may have a query and headers that say something else.
+/// Policies are evaluated on the message, even if the request's query and headers say something
+/// else.
 #[tokio::test]
-async fn conditions_of_policies_cannot_be_talked_round() {
+async fn query_and_headers_cannot_bypass_policy_conditions() {
     let world = World::start(&[]).await;
     let made = world.client.call::<PutResponse>("Put", put("kv/a", "1"));
     made.await.unwrap();
@@ -182,14 +183,14 @@ async fn conditions_of_policies_cannot_be_talked_round() {
     assert_eq!(&read(&world.client, "kv/a").await.unwrap().value[..], b"1");
 }
 
-/// The status of an answer whose body is empty.
+/// The status of a response with an empty body.
 fn status(answer: &Response<Incoming>) -> Status {
     assert_eq!(answer.status(), StatusCode::OK);
     Status::from_header_map(answer.headers()).unwrap()
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_is_refused_and_harms_nobody() {
+async fn malformed_calls_are_rejected_without_side_effects() {
     let world = World::start(&[]).await;
     let client = &world.client;
     let call = |path: &str, kind: &str, message: &[u8]| {
@@ -217,12 +218,12 @@ async fn what_cannot_be_read_is_refused_and_harms_nobody() {
     headers.insert("grpc-encoding", "gzip".parse().unwrap());
     let answer = client.send(packed).await.unwrap();
     assert_eq!(status(&answer).code(), Code::Unimplemented);
-    // HTTP/2 is there for gRPC alone.
+    // HTTP/2 is only for gRPC.
     let other = call("/kv/v1/kv/a", "application/json", b"");
     let answer = client.send(other).await.unwrap();
     assert_eq!(answer.status(), StatusCode::UNSUPPORTED_MEDIA_TYPE);
 
-    // A value of 16 MiB is too long with its key, one that is a little shorter is not.
+    // A 16 MiB value is too long together with its key, but a slightly shorter one fits.
     let long = put("kv/a", vec![1; 16 << 20]);
     let refused = client.call::<PutResponse>("Put", long).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted);
@@ -231,7 +232,7 @@ async fn what_cannot_be_read_is_refused_and_harms_nobody() {
     let fits = put("kv/a", value.clone());
     client.call::<PutResponse>("Put", fits).await.unwrap();
     assert!(read(client, "kv/a").await.unwrap().value == value);
-    // Strangers get little room before anything is decided.
+    // Anonymous callers have a small size limit, which applies before authorization.
     let nobody = client.with_metadata(&[]);
     let long = put("kv/a", vec![1; 100 << 10]);
     let refused = nobody.call::<PutResponse>("Put", long).await.unwrap_err();

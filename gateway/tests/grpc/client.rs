@@ -1,4 +1,4 @@
-//! tonic's client on one connection of HTTP/2.
+//! A tonic client on one HTTP/2 connection.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Over TLS, if the server speaks it.
+    /// Uses TLS if the server does.
     pub async fn connect(server: &Server) -> Client {
         let stream = TcpStream::connect(&server.http).await.unwrap();
         let origin = server.ready["http"].as_str().unwrap();
@@ -82,7 +82,7 @@ impl Client {
         http.send_request(request).await
     }
 
-    /// What generated clients take for a channel.
+    /// A channel for generated clients.
     pub fn channel(
         &self,
     ) -> impl tower::Service<
@@ -119,7 +119,7 @@ impl Client {
         answer.map(tonic::Response::into_inner)
     }
 
-    /// The same for a call that answers with a stream.
+    /// Like `call`, for a call that returns a stream.
     pub async fn stream<Answer: Message + Default + 'static>(
         &self,
         name: &str,

@@ -56,14 +56,14 @@ async fn read(client: &Client, key: &str) -> Result<GetResponse, Status> {
     client.call("Get", get(key)).await
 }
 
-/// What programs read of a refusal.
+/// A machine-readable field of a rejection.
 fn told(status: &Status, name: &str) -> Option<String> {
     let value = status.metadata().get(name)?;
     Some(value.to_str().unwrap().to_owned())
 }
 
 #[tokio::test]
-async fn a_key_is_the_same_over_grpc_and_http() {
+async fn key_is_the_same_over_grpc_and_http() {
     let world = World::start(&[]).await;
     let client = &world.client;
     let none = read(client, "kv/a").await.unwrap_err();
@@ -108,9 +108,9 @@ async fn a_key_is_the_same_over_grpc_and_http() {
     assert_eq!(told(&none, "minikv-code").unwrap(), "NoSuchKey");
 }
 
-/// Of two that have seen the same revision, one writes; the other learns what is there.
+/// Of two clients that saw the same revision, one writes and the other gets the current revision.
 #[tokio::test]
-async fn a_condition_decides_and_tells_what_is_there() {
+async fn failed_condition_reports_the_current_revision() {
     let world = World::start(&[]).await;
     let client = &world.client;
     let first: PutResponse = client.call("Put", put("kv/a", "1")).await.unwrap();
@@ -135,7 +135,7 @@ async fn a_condition_decides_and_tells_what_is_there() {
         assert_eq!(refused.code(), Code::FailedPrecondition);
         assert_eq!(told(&refused, "minikv-revision").unwrap(), now);
     }
-    // Of a later version, perhaps.
+    // An empty condition may come from a later protocol version.
     let unclear = PutRequest {
         condition: Some(Condition::default()),
         ..put("kv/a", "3")
@@ -146,7 +146,7 @@ async fn a_condition_decides_and_tells_what_is_there() {
 }
 
 #[tokio::test]
-async fn a_lock_goes_when_nobody_renews_it() {
+async fn lock_expires_unless_renewed() {
     let world = World::start(&[]).await;
     let client = &world.client;
     let lock = |ttl_ms| PutRequest {
@@ -184,7 +184,7 @@ async fn a_lock_goes_when_nobody_renews_it() {
 }
 
 #[tokio::test]
-async fn several_keys_change_together_or_each_for_itself() {
+async fn several_keys_change_atomically_or_independently() {
     let world = World::start(&[]).await;
     let client = &world.client;
     let list = writes(&[
@@ -248,9 +248,9 @@ async fn several_keys_change_together_or_each_for_itself() {
     );
 }
 
-/// A page is never longer than what clients take without being told to: 4 MiB.
+/// A page never exceeds the clients' default message limit of 4 MiB.
 #[tokio::test]
-async fn ranges_come_in_pages_that_clients_take() {
+async fn range_pages_fit_the_default_client_message_limit() {
     let world = World::start(&[]).await;
     let client = &world.client;
     let value = vec![7; 900 << 10];
@@ -290,6 +290,6 @@ async fn ranges_come_in_pages_that_clients_take() {
     let whole = read.items.iter().filter(|item| item.value.is_some());
     assert!(
         (1..5).contains(&whole.count()),
-        "those without room are left out"
+        "values that do not fit are omitted"
     );
 }

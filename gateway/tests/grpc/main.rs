@@ -1,4 +1,4 @@
-//! The gRPC services of a real server, asked by tonic's client.
+//! Tests a real server's gRPC services with tonic's client.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -51,7 +51,7 @@ impl World {
         }
     }
 
-    /// The key-value API over HTTP: status and whole answer.
+    /// Calls the key-value API over HTTP, and returns the status and the whole response.
     fn http(&self, method: &str, path: &str, body: &[u8]) -> String {
         let secret = basic(&self.root);
         let headers = [("authorization", &*secret)];

@@ -1,4 +1,4 @@
-//! What needs no key: health, the .proto files, and how a connection begins.
+//! Features that need no key: health checks, the .proto files and protocol negotiation.
 
 use futures::{StreamExt, stream};
 use minikv_proto::kv::PutResponse;
@@ -17,7 +17,7 @@ use super::client;
 use super::keys::put;
 
 #[tokio::test]
-async fn health_and_the_proto_file_are_open_to_everybody() {
+async fn health_and_the_proto_file_are_public() {
     let world = World::start(&[]).await;
     let nobody = world.client.with_metadata(&[]);
     let mut health = HealthClient::with_origin(nobody.channel(), nobody.origin());
@@ -56,7 +56,8 @@ async fn health_and_the_proto_file_are_open_to_everybody() {
     };
     assert_eq!(file.file_descriptor_proto.len(), 1);
 
-    // A load balancer that watches hears that the server stops, and does not keep it from stopping.
+    // A watching load balancer is notified that the server is stopping, and does not block the
+    // shutdown.
     let mut changes = health.watch(of("")).await.unwrap().into_inner();
     let first = changes.message().await.unwrap().unwrap();
     assert_eq!(first.status(), ServingStatus::Serving);
@@ -69,7 +70,7 @@ async fn health_and_the_proto_file_are_open_to_everybody() {
     drop(home);
 }
 
-/// gRPC clients offer HTTP/2 alone. Whoever offers both goes on as before.
+/// gRPC clients offer only HTTP/2. A client that offers both protocols gets HTTP/1.1.
 #[tokio::test]
 async fn one_port_speaks_grpc_and_http_over_tls() {
     let world = World::start(&["--tls", "auto"]).await;

@@ -1,4 +1,4 @@
-//! Changes as they come.
+//! Watching changes as they occur.
 
 use minikv_proto::kv::event::Kind;
 use minikv_proto::kv::{
@@ -20,7 +20,7 @@ async fn watch(client: &Client, after: &str) -> Streaming<WatchResponse> {
     client.stream("Watch", asked).await.unwrap()
 }
 
-/// The next kinds and revisions, and the token behind them.
+/// The kinds and revisions of the next events, and the token after them.
 async fn events(
     stream: &mut Streaming<WatchResponse>,
     count: usize,
@@ -37,9 +37,10 @@ async fn events(
     (found, token)
 }
 
-/// Who reads a range and watches from there misses nothing, also when the connection breaks.
+/// A client that reads a range and watches from there misses nothing, even if the connection
+/// breaks.
 #[tokio::test]
-async fn a_watch_goes_on_where_the_last_one_ended() {
+async fn watch_resumes_where_the_last_one_ended() {
     let world = World::start(&[]).await;
     let client = &world.client;
     let write = async |key: &str, value: &'static str| {

@@ -1,4 +1,5 @@
-//! Tags, locks and metadata: an import copies them, follows their changes, or says what it could not read.
+//! Tags, locks and metadata: an import copies them, follows their changes, or reports what it could
+//! not read.
 
 use http::Method;
 use serde_json::Value;
@@ -23,7 +24,7 @@ fn tags(value: &str) -> String {
     format!("<Tagging><TagSet><Tag><Key>k</Key><Value>{value}</Value></Tag></TagSet></Tagging>")
 }
 
-/// A header of an object; empty if there is none.
+/// An object's header, or an empty string if it is absent.
 async fn header(store: &Store, path: &str, name: &str) -> String {
     let head = store.head(path).await.unwrap();
     head.get(name)
@@ -31,7 +32,8 @@ async fn header(store: &Store, path: &str, name: &str) -> String {
         .to_owned()
 }
 
-/// As S3 treats a key without the permission, for one prefix only: it omits the header, and denies the call.
+/// Mimics S3 for a key that lacks the permission on one prefix: it omits the header and denies the
+/// call.
 #[tokio::test(flavor = "multi_thread")]
 async fn attributes_that_the_source_hides_are_reported_and_copied_once_readable() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
@@ -172,7 +174,7 @@ async fn second_import_follows_changes_that_keep_the_etag() {
     let path = "locked/versions?tagging";
     assert_eq!(here.xml(path).await, source.xml(path).await);
 
-    // What was set here is undone only on request.
+    // Changes at the destination are overwritten only on request.
     here.put("locked/versions?legal-hold", &[], &hold("ON"))
         .await;
     here.put("locked/extended?retention", &[], &retention(2095))

@@ -1,4 +1,4 @@
-//! An import that is run again: after it was stopped, and after something has changed on either side.
+//! Rerunning an import after it was stopped, or after either side has changed.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use crate::process::text;
 use crate::world::{Store, answers};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_second_import_copies_only_what_has_changed() {
+async fn second_import_copies_only_changes() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source.put("plain", &[], "").await;
     source.versioned_bucket("kept").await;
@@ -48,9 +48,9 @@ async fn the_second_import_copies_only_what_has_changed() {
     assert_eq!(here.versions("kept").await, source.versions("kept").await);
 }
 
-/// Neither hidden by a version of the source, nor replaced.
+/// An object written at the destination is neither hidden by a source version nor replaced.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_written_here_stays() {
+async fn objects_written_at_the_destination_are_kept() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source.put("plain", &[], "").await;
     source.versioned_bucket("kept").await;
@@ -81,7 +81,7 @@ async fn what_was_written_here_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_import_goes_on_where_it_was() {
+async fn stopped_import_resumes() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source.versioned_bucket("many").await;
     for at in 0..600 {
@@ -115,9 +115,9 @@ async fn a_stopped_import_goes_on_where_it_was() {
     assert_eq!(here.versions("many").await, source.versions("many").await);
 }
 
-/// With fewer versions than a page has, and with more.
+/// Covers keys with fewer versions than fit on a page, and with more.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_of_a_bucket_goes_into_another_one() {
+async fn prefix_is_imported_into_another_bucket() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source.versioned_bucket("logs").await;
     for at in 0..1_100 {

@@ -1,4 +1,4 @@
-//! What a copy has of its source: everything that both stores know.
+//! An import preserves everything that both stores support.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use http::{HeaderMap, Method};
 use crate::relay::{Action, Relay, fail};
 use crate::world::{Store, answers};
 
-/// Headers that belong to an answer or to a store, not to the object.
+/// Headers that describe the response or the store, not the object.
 const OF_THE_ANSWER: [&str; 10] = [
     "date",
     "server",
@@ -38,7 +38,7 @@ fn in_days(days: u64) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_has_everything_that_clients_said_of_their_objects() {
+async fn import_preserves_all_object_attributes() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     let lock = [("x-amz-bucket-object-lock-enabled", "true")];
     source.put("photos", &lock, "").await;
@@ -73,7 +73,7 @@ async fn a_copy_has_everything_that_clients_said_of_their_objects() {
         let (theirs, ours) = (source.head(name).await, here.head(name).await);
         let (theirs, ours) = (theirs.unwrap(), ours.unwrap());
         assert_eq!(of_the_object(&ours), of_the_object(&theirs));
-        // The date of the source, for tools that look for it there.
+        // The source's modification time, for tools that read this header.
         let mtime: f64 = ours["x-amz-meta-mtime"].to_str().unwrap().parse().unwrap();
         let modified = theirs["last-modified"].to_str().unwrap();
         let modified = minikv::object::dates::parse_http_date(modified).unwrap();
@@ -84,9 +84,9 @@ async fn a_copy_has_everything_that_clients_said_of_their_objects() {
     assert_eq!(here.get("photos/a b/ä+%.jpg").await.1, "abc");
 }
 
-/// Versions and delete markers, in their order, each with its own bytes.
+/// Versions and delete markers keep their order and their content.
 #[tokio::test(flavor = "multi_thread")]
-async fn all_versions_come_in_their_order() {
+async fn all_versions_are_imported_in_order() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source.versioned_bucket("docs").await;
     for text in ["one", "two", "", "one"] {
@@ -115,9 +115,9 @@ async fn all_versions_come_in_their_order() {
     assert!(here.head("docs/gone").await.is_none());
 }
 
-/// The ETag of an upload in parts depends on where its parts begin.
+/// The ETag of a multipart upload depends on its part boundaries.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_object_in_parts_has_the_same_parts_again() {
+async fn multipart_object_keeps_its_parts() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source.put("big", &[], "").await;
     for (key, algorithm, kind) in [
@@ -163,9 +163,10 @@ async fn an_object_in_parts_has_the_same_parts_again() {
     assert!(here.xml("big?uploads").await.all("Upload").next().is_none());
 }
 
-/// Default retention and lifecycle rules are set after the last object: before, they would lock or delete what they should not.
+/// Default retention and lifecycle rules are set after the last object, because otherwise they
+/// would lock or delete objects by mistake.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_is_set_up_as_it_was() {
+async fn import_preserves_bucket_settings() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     let lock = [("x-amz-bucket-object-lock-enabled", "true")];
     source.put("set", &lock, "").await;

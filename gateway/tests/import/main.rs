@@ -1,4 +1,4 @@
-//! `minikv import` from outside: two real servers, one copies from the other.
+//! End-to-end tests of `minikv import` with two real servers, one copying from the other.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,

@@ -9,7 +9,7 @@ use crate::world::{Store, answers};
 
 const PAGE: u64 = 1_000;
 
-/// A source whose bucket lists `pages` full pages, and refuses everything else.
+/// A source whose bucket lists `pages` full pages, and that rejects all other requests.
 fn endless(pages: u64) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -49,13 +49,13 @@ fn answer(mut stream: &TcpStream, pages: u64) {
     let length = body.len();
     let head =
         format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n");
-    // The client may have heard enough.
+    // The client may have disconnected already.
     let _ = stream
         .write_all(head.as_bytes())
         .and_then(|()| stream.write_all(body.as_bytes()));
 }
 
-/// The most memory that the process has had, in KiB; none after its end.
+/// The process's peak memory in KiB. `None` after it has exited.
 fn peak(pid: u32) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status

@@ -1,4 +1,4 @@
-//! An import that cannot work says what is wrong, why, and the command that fixes it.
+//! A failing import reports what is wrong, why, and the command that fixes it.
 
 use crate::process::{minikv, text};
 use crate::world::Store;
@@ -11,7 +11,7 @@ fn fails(mut import: std::process::Command) -> (i32, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_cannot_be_read_is_explained() {
+async fn unreadable_source_is_explained() {
     let (source, here) = (Store::start(&["--tls", "auto"]), Store::start(&[]));
     let keys = source.keys();
     let ca = source.dir.path().join("minikv-data/tls/ca.pem");
@@ -27,7 +27,7 @@ async fn a_source_that_cannot_be_read_is_explained() {
     let (code, words) = import(&url, &wrong, &trusted);
     assert!(code == 4 && words.contains("--from-profile"), "{words}");
     assert!(!words.contains("wrong-secret"), "{words}");
-    // A port of ours that nobody listens on.
+    // A port that we have bound but do not listen on.
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let nobody = format!("http://{}", closed.local_addr().unwrap());
@@ -50,7 +50,7 @@ async fn a_source_that_cannot_be_read_is_explained() {
         "{words}"
     );
 
-    // The certificate itself is as good as its CA, and so is a profile as variables.
+    // The certificate itself works as well as its CA, and a profile works as well as variables.
     let aws = here.dir.path().join(".aws");
     std::fs::create_dir(&aws).unwrap();
     let profile = format!(
@@ -69,9 +69,9 @@ async fn a_source_that_cannot_be_read_is_explained() {
     );
 }
 
-/// MinIO refuses a wrong region and names the right one, as we do.
+/// MinIO rejects a wrong region and names the correct one, as minikv does.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_region_is_learned_from_the_source() {
+async fn region_is_learned_from_the_source() {
     let (source, here) = (Store::start(&["--region", "eu-south-2"]), Store::start(&[]));
     source.put("box", &[], "").await;
     source.put("box/a", &[], "x").await;
@@ -80,7 +80,7 @@ async fn the_region_is_learned_from_the_source() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_that_is_here_and_does_not_fit_stays_as_it_is() {
+async fn incompatible_existing_bucket_is_left_unchanged() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source.versioned_bucket("taken").await;
     source.put("taken/a", &[], "x").await;

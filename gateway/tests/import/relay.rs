@@ -1,4 +1,5 @@
-//! A relay in front of a real server that misbehaves as a test tells it to. It is an HTTP proxy, too.
+//! A relay in front of a real server that injects the faults a test requests. It is also an HTTP
+//! proxy.
 #![allow(
     dead_code,
     clippy::disallowed_types,
