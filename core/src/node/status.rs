@@ -41,7 +41,7 @@ pub struct NodeStatus {
     pub log_live_bytes: u64,
     /// Lifecycle actions since the start.
     pub lifecycle: LifecycleCounts,
-    /// Background jobs, sorted by name.
+    /// Background jobs, in alphabetical order.
     pub jobs: Vec<JobStatus>,
 }
 

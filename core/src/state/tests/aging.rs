@@ -186,7 +186,7 @@ fn upload_is_aborted_only_while_it_is_open() {
     w.part(b, "k", open, 1, "part");
     assert!(!expire(&mut w, b, "other", what(open), 0), "of another key");
     assert!(expire(&mut w, b, "k", what(open), 0));
-    assert!(!expire(&mut w, b, "k", what(open), 0), "twice is once");
+    assert!(!expire(&mut w, b, "k", what(open), 0), "a repeat changes nothing");
     let done = w.create_upload(b, "k");
     let counter = w.part(b, "k", done, 1, "part");
     w.complete(b, "k", done, counter, &[(1, 1)], 4);

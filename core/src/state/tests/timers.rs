@@ -349,7 +349,7 @@ fn timeout_waits_for_the_transaction_that_holds_the_key() {
         ));
         w.check();
         assert!(time_out(&mut w, &[old, free]));
-        assert_eq!(w.get(b, "free"), None, "the others go");
+        assert_eq!(w.get(b, "free"), None, "other keys still expire");
         let blocked = Answer::TryAgain(TryAgain::Blocked(t.clone()));
         assert_eq!(renew(&mut w, b, "k", SECOND), blocked);
         w.done(finish(&t, committed));
