@@ -78,7 +78,7 @@ pub struct TenantUsage {
     /// Includes the data of deleted buckets until it is removed.
     pub usage: Usage,
     pub limit: Limit,
-    /// Sorted by name.
+    /// In name order.
     pub buckets: Vec<BucketUsage>,
 }
 

@@ -1,7 +1,7 @@
 //! Patterns with wildcards and variables, which policies match request values against.
 //!
 //! ```text
-//!   home/${aws:username}/*    ${*} ${?} ${$}: these characters    ${aws:username, 'nobody'}: with a default
+//!   home/${aws:username}/*    ${*} ${?} ${$}: these characters    ${aws:username, 'guest'}: with a default
 //! ```
 //! Always true:
 //! * `*` matches any characters, including `/`, and `?` matches one;

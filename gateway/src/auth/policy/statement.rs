@@ -178,7 +178,7 @@ fn lists(actions: Actions) -> bool {
     listings.iter().any(|listing| actions.has(*listing))
 }
 
-/// The elements of a statement, keyed by name.
+/// The named elements of a statement.
 struct Elements<'a> {
     at: usize,
     members: Vec<(&'a str, &'a Value)>,

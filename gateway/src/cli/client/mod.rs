@@ -3,7 +3,7 @@
 //! Always true:
 //! * a request with conditions, or with a body that can be read only once, is sent once. `Failure::retry` tells the caller whether to
 //!   repeat it;
-//! * an error of the server keeps its S3 code, and decides the exit code (`refusal`);
+//! * an error of the server keeps its S3 code, and decides the exit code (`error_response`);
 //! * only requests to other stores use a proxy.
 //!
 //! Elsewhere: finding the server and the keys (`target`), signing, retries and redirects (`outbound::store`).
