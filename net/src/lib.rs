@@ -1,7 +1,7 @@
 //! The network between the nodes of a cluster: gRPC over mutual TLS, behind `minikv_core::env::net`.
 //!
 //! ```text
-//!   core ── send ──> peer: three queues ──> three connections, one for each lane ──> the peer's inbox ──> receive ── core
+//!   core ── send ──> peer: three queues ──> three connections, one per traffic class ──> the peer's inbox ──> receive ── core
 //! ```
 //! Always true:
 //! * three connections per peer carry the traffic of all groups in both directions. Either side

@@ -1,5 +1,5 @@
-//! Large objects on three simulated nodes: every member gets its copy in the end, and damage on one disk does not concern a reader while
-//! another member has the bytes.
+//! Large objects on three simulated nodes. Every member eventually gets its copy, and damage on one
+//! disk does not affect readers while another member has the data.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -12,9 +12,10 @@ use minikv_core::kv::VersionSelector;
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
 
-/// The upload does not wait for a member that is cut off. The member has its copy soon after it is back.
+/// The upload does not wait for a member that is cut off. The member gets its copy soon after it
+/// reconnects.
 #[test]
-fn a_member_that_was_away_gets_what_it_missed() {
+fn partitioned_member_fetches_the_chunks_it_missed() {
     Sim::new(1).run(async {
         let world = ThreeNodes::start(1).await;
         for node in [1, 2] {
@@ -31,9 +32,9 @@ fn a_member_that_was_away_gets_what_it_missed() {
     });
 }
 
-/// The member comes back with an old log.
+/// The member restarts with an outdated log.
 #[test]
-fn a_member_that_was_dead_gets_what_it_missed() {
+fn crashed_member_fetches_the_chunks_it_missed() {
     Sim::new(2).run(async {
         let world = ThreeNodes::start(2).await;
         world.put(1, "before", LARGE).await;
@@ -65,9 +66,9 @@ fn damaged_chunks_are_read_from_another_member_and_repaired() {
     });
 }
 
-/// The bytes of a small object are in the log.
+/// The data of a small object is stored in the log.
 #[test]
-fn a_damaged_small_object_is_read_from_another_member() {
+fn damaged_small_object_is_read_from_another_member() {
     Sim::new(4).run(async {
         let world = ThreeNodes::start(4).await;
         world.put(1, "key", SMALL).await;
@@ -79,7 +80,7 @@ fn a_damaged_small_object_is_read_from_another_member() {
 
 /// If the wall clock jumps ahead by an hour, a freed chunk is not released early.
 #[test]
-fn a_clock_that_jumps_takes_nothing_from_a_reader() {
+fn clock_jump_does_not_release_chunks_being_read() {
     Sim::new(6).run(async {
         let world = ThreeNodes::start(6).await;
         world.put(1, "key", LARGE).await;
@@ -105,9 +106,9 @@ fn a_clock_that_jumps_takes_nothing_from_a_reader() {
     });
 }
 
-/// With one of three members the upload fails, and leaves nothing.
+/// With only one of three members reachable, the upload fails and leaves nothing behind.
 #[test]
-fn a_minority_takes_no_object() {
+fn minority_cannot_store_an_object() {
     Sim::new(5).run(async {
         let world = ThreeNodes::start(5).await;
         let (kv, scope) = world.nodes.access(1).unwrap();

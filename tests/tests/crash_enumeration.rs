@@ -1,7 +1,8 @@
 //! Crashes at every disk operation, in every sequence of one and two steps (`minikv_tests::crash`).
 //!
-//! Each run checks a fixed sample of the crash states. `crash-states --full` and `MINIKV_CRASH_STRIDE=1` check all of them,
-//! `MINIKV_CRASH_ONLY="<name of a state>"` one.
+//! Each run checks a fixed sample of the crash states. `crash-states --full` and
+//! `MINIKV_CRASH_STRIDE=1` check all of them, and `MINIKV_CRASH_ONLY="<name of a state>"` checks
+//! one.
 
 #![allow(clippy::unwrap_used)]
 
@@ -22,7 +23,7 @@ fn selection(once: u64, twice: u64) -> Selection {
 
 fn assert_clean(tally: &Tally) {
     println!(
-        "{} states met, {} judged, {} the same as others",
+        "{} states found, {} checked, {} duplicates",
         tally.met, tally.judged, tally.same
     );
     let told: Vec<String> = tally
@@ -40,10 +41,11 @@ fn assert_clean(tally: &Tally) {
     assert!(tally.judged > 0, "the sample is empty");
 }
 
-/// Tests the enumeration itself: with a disk whose fsyncs of one kind of file do nothing, it must find losses.
+/// Tests the enumeration itself: it must find data loss on a disk that ignores fsyncs for one kind
+/// of file.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
-fn a_device_that_lies_about_any_kind_of_file_is_found_out() {
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+fn ignored_fsyncs_are_detected_for_every_kind_of_file() {
     let store = PreparedStore::new().unwrap();
     let selection = selection(2, 0);
     let lies: [(&str, &[Step]); 5] = [
@@ -64,25 +66,25 @@ fn a_device_that_lies_about_any_kind_of_file_is_found_out() {
         );
         assert!(
             !tally.failures.is_empty(),
-            "nobody noticed that {lie} is not fsynced"
+            "missing fsyncs of {lie} were not detected"
         );
     }
 }
 
 /// After a power cut at any moment of its first start, a node starts again.
 #[test]
-fn a_first_start_cut_anywhere_starts_again() {
+fn node_restarts_after_a_crash_during_its_first_start() {
     let selection = selection(7, 400);
     let mut walk = Walk::new(&selection);
     walk.first_start();
     assert_clean(&walk.finish());
 }
 
-/// A crash at any moment of one or two steps, and another one at any moment of the recovery, loses nothing that was acknowledged, and brings
-/// back nothing that was deleted.
+/// A crash at any moment of one or two steps, followed by another at any moment of the recovery,
+/// loses nothing that was acknowledged and resurrects nothing that was deleted.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
-fn a_crash_anywhere_loses_nothing_acknowledged() {
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+fn crash_anywhere_loses_nothing_acknowledged() {
     let store = PreparedStore::new().unwrap();
     let selection = selection(97, 997);
     let mut tally = Tally::default();
@@ -94,9 +96,10 @@ fn a_crash_anywhere_loses_nothing_acknowledged() {
     assert_clean(&tally);
 }
 
-/// A crash at any moment of prepare, commit, abort, finish and drop leaves all of a transaction or nothing, and the transaction ends.
+/// A crash at any moment of prepare, commit, abort, finish or drop leaves all of a transaction or
+/// none of it, and the transaction finishes.
 #[test]
-fn a_crash_anywhere_leaves_no_half_of_a_transaction() {
+fn crash_anywhere_leaves_no_partial_transaction() {
     let store = PreparedStore::shaped(Shape::TWO_GROUPS).unwrap();
     let selection = selection(397, 4001);
     let mut tally = Tally::default();

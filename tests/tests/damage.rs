@@ -1,7 +1,8 @@
-//! The tables of docs/damage.md, with a test for each row: one flipped bit in one kind of record or file, and exactly what is still served,
-//! what is refused with which words, and what `status` says.
+//! One test for each row of the tables in docs/damage.md. Each flips one bit in one kind of record
+//! or file, and checks exactly what is still served, what is rejected with which message, and what
+//! `status` reports.
 //!
-//! Elsewhere: what holds for every flipped bit (`bit_flips.rs`).
+//! Elsewhere: the guarantees for every flipped bit (`bit_flips.rs`).
 
 #![allow(clippy::unwrap_used)]
 
@@ -20,7 +21,7 @@ use minikv_tests::on_disk::{Kind, Record, Spot};
 use minikv_tests::phases::{self, PreparedStore};
 use minikv_tests::world::{World, small_options};
 
-/// Spots of a kind that are tried; `MINIKV_FLIPS` tries more.
+/// The number of spots tried per kind. `MINIKV_FLIPS` overrides it.
 fn most() -> usize {
     std::env::var("MINIKV_FLIPS").map_or(4, |most| most.parse().unwrap())
 }
@@ -53,12 +54,12 @@ fn each(spots: Vec<Spot>, check: impl Fn(&Spot, &Outcome)) -> usize {
             check(spot, &outcome);
         }
     }
-    assert!(!spots.is_empty(), "there is none of this kind");
+    assert!(!spots.is_empty(), "the disk has no spot of this kind");
     spots.len()
 }
 
-/// Everything is read and written. `status` reports the damage with these words, or not at all where nobody reads the bytes any more. At
-/// least one spot is reported.
+/// All reads and writes succeed. `status` reports the damage with this text, or not at all if the
+/// bytes are no longer read. At least one spot is reported.
 fn harmless(kind: Kind, words: &str) {
     let found = std::cell::Cell::new(0);
     each(spots(kind), |spot, outcome| {
@@ -68,18 +69,20 @@ fn harmless(kind: Kind, words: &str) {
             found.set(found.get() + 1);
         }
     });
-    assert!(found.get() > 0, "nobody noticed any");
+    assert!(found.get() > 0, "no damage was reported");
 }
 
-/// Of an item whose header is damaged. If the table of places does not name it yet, nobody knows where it was.
+/// Messages for an item with a damaged header. If it is not in the location index yet, its location
+/// is unknown.
 const HEADER: [&str; 2] = [
     "the record's header does not verify",
     "is missing on this disk",
 ];
-/// Of an item whose bytes are damaged.
+/// Messages for an item with damaged data.
 const BYTES: [&str; 1] = ["its bytes do not verify"];
 
-/// At most one object is refused, only by GET, with these words, and `status` lists it.
+/// At most one object is rejected, only for GET and with one of these messages, and `status` lists
+/// it.
 fn one_object(kind: Kind, words: &[&str]) {
     let refused = std::cell::Cell::new(0);
     each(live(kind), |spot, outcome| {
@@ -105,7 +108,7 @@ fn one_object(kind: Kind, words: &[&str]) {
     });
     assert!(
         refused.get() > 0,
-        "nothing was refused: none of these is named by anything"
+        "nothing was rejected: none of these spots is referenced"
     );
 }
 
@@ -125,11 +128,11 @@ fn live(kind: Kind) -> Vec<Spot> {
     some
 }
 
-// ---- the log's frame ----
+// ---- log framing ----
 
-/// The header page has its header twice.
+/// The header page holds two copies of the header.
 #[test]
-fn a_segment_header_is_read_from_its_other_half_and_repaired() {
+fn segment_header_is_read_from_its_second_copy_and_repaired() {
     each(spots(Kind::SegmentHeader), |spot, outcome| {
         assert!(outcome.serves_everything(), "{spot:?}: {outcome:?}");
         let [line] = &outcome.damage[..] else {
@@ -146,30 +149,30 @@ fn a_segment_header_is_read_from_its_other_half_and_repaired() {
 }
 
 #[test]
-fn a_batch_header_hides_no_record() {
+fn damaged_batch_header_hides_no_record() {
     harmless(Kind::BatchHeader, ": a batch header");
 }
 
 #[test]
-fn a_batch_table_hides_no_record() {
+fn damaged_batch_table_hides_no_record() {
     harmless(Kind::BatchTable, ": the table of a batch");
 }
 
 // ---- records of groups ----
 
 #[test]
-fn a_damaged_standing_record_costs_nothing() {
+fn damaged_standing_record_is_harmless() {
     harmless(Kind::RecordHeader(Record::Standing), ": a standing record");
     harmless(Kind::RecordHead(Record::Standing), ": a standing record");
 }
 
 #[test]
-fn a_purge_is_read_from_the_table_of_its_batch() {
+fn damaged_purge_is_read_from_its_batch_table() {
     harmless(Kind::RecordHeader(Record::Purge), ": a purge");
 }
 
 #[test]
-fn an_old_vote_costs_nothing_and_without_the_newest_a_group_is_read_only() {
+fn only_damage_to_the_latest_vote_makes_a_group_read_only() {
     for kind in [
         Kind::RecordHeader(Record::Vote),
         Kind::RecordHead(Record::Vote),
@@ -203,7 +206,8 @@ fn an_old_vote_costs_nothing_and_without_the_newest_a_group_is_read_only() {
     }
 }
 
-/// An applied entry is in the checkpoint: at most the inline content behind a damaged header is lost.
+/// An applied entry is in the checkpoint, so at most the inline content after a damaged header is
+/// lost.
 fn entry(kind: Kind, words: &str) {
     let checkpoints = run_on_damaged(&worn().0, &worn().1).unwrap().checkpoints;
     let (applied, unapplied): (Vec<Spot>, Vec<Spot>) = spots(kind)
@@ -232,7 +236,7 @@ fn entry(kind: Kind, words: &str) {
             spot.index
         );
         assert_eq!(outcome.troubles, std::slice::from_ref(&says), "{spot:?}");
-        assert_eq!(outcome.found.right, 0, "it answered something: {outcome:?}");
+        assert_eq!(outcome.found.right, 0, "it served a request: {outcome:?}");
         assert!(!outcome.found.refused.is_empty());
         for (question, answer) in &outcome.found.refused {
             assert_eq!(*answer, format!("damaged: {says}"), "{question}");
@@ -250,7 +254,7 @@ fn entry(kind: Kind, words: &str) {
 }
 
 #[test]
-fn an_entry_header_costs_its_payload_or_before_apply_the_group() {
+fn damaged_entry_header_loses_its_payload_or_stops_the_group() {
     entry(
         Kind::RecordHeader(Record::Entry),
         ": the header of an entry",
@@ -258,18 +262,19 @@ fn an_entry_header_costs_its_payload_or_before_apply_the_group() {
 }
 
 #[test]
-fn a_command_costs_nothing_or_before_apply_the_group() {
+fn damaged_command_stops_the_group_only_if_not_yet_applied() {
     entry(Kind::RecordHead(Record::Entry), ": the command of an entry");
 }
 
 #[test]
-fn an_inline_payload_costs_one_object() {
+fn damaged_inline_payload_affects_one_object() {
     one_object(Kind::RecordPayload(Record::Entry), &BYTES);
 }
 
-/// On a single node a truncation comes only from an accepted loss. The table of its batch repeats it.
+/// On a single node, a truncation only results from an accepted loss. Its batch table holds a copy
+/// of it.
 #[test]
-fn a_truncation_is_read_from_the_table_of_its_batch() {
+fn damaged_truncation_is_read_from_its_batch_table() {
     let (disk, _) = worn();
     let heads = spots(Kind::RecordHead(Record::Entry));
     let last = heads.iter().rfind(|spot| spot.group == 1).unwrap();
@@ -307,25 +312,25 @@ fn a_truncation_is_read_from_the_table_of_its_batch() {
 // ---- items ----
 
 #[test]
-fn a_frame_costs_one_object() {
+fn damaged_frame_affects_one_object() {
     one_object(Kind::RecordHeader(Record::Frame), &HEADER);
     one_object(Kind::RecordPayload(Record::Frame), &BYTES);
 }
 
 #[test]
-fn what_compaction_moved_costs_one_object() {
+fn damaged_record_moved_by_compaction_affects_one_object() {
     one_object(Kind::RecordHeader(Record::MovedPayload), &HEADER);
     one_object(Kind::RecordPayload(Record::MovedPayload), &BYTES);
     one_object(Kind::RecordHeader(Record::MovedFrame), &HEADER);
     one_object(Kind::RecordPayload(Record::MovedFrame), &BYTES);
 }
 
-// ---- runs, manifests, CURRENT ----
+// ---- SSTables, manifests, CURRENT ----
 
-/// A read takes the block from the twin, and a few seconds later the damaged file is repaired. So a flipped bit in the same block of the twin
-/// does no harm either.
+/// A read takes the block from the mirror copy, and the damaged file is repaired a few seconds
+/// later. A bit flipped afterwards in the same block of the mirror copy is therefore harmless too.
 #[test]
-fn a_run_is_served_and_repaired_from_its_twin() {
+fn sstable_is_served_and_repaired_from_its_mirror_copy() {
     let repaired = std::cell::Cell::new(0);
     for spot in spots(Kind::Run) {
         for byte in bytes_of(&spot) {
@@ -356,7 +361,7 @@ fn a_run_is_served_and_repaired_from_its_twin() {
             repaired.set(repaired.get() + 1);
             let disk = disk.after_power_cut(&Choice::None);
             let twin = spot.path.with_file_name(format!("{name}.twin"));
-            // A merge or a checkpoint may have replaced the run meanwhile.
+            // A merge or a checkpoint may have replaced the SSTable in the meantime.
             if disk
                 .contents(&twin)
                 .is_ok_and(|bytes| bytes.len() as u64 == spot.len)
@@ -373,9 +378,9 @@ fn a_run_is_served_and_repaired_from_its_twin() {
     assert!(repaired.get() > 0, "nothing was repaired");
 }
 
-/// The twin is only read when the first copy is damaged.
+/// The mirror copy is only read when the first copy is damaged.
 #[test]
-fn a_damaged_second_copy_of_a_run_costs_nothing() {
+fn damaged_mirror_copy_of_an_sstable_is_harmless() {
     each(spots(Kind::RunTwin), |spot, outcome| {
         assert!(outcome.serves_everything(), "{spot:?}: {outcome:?}");
         assert_eq!(outcome.damage, Vec::<String>::new());
@@ -383,7 +388,7 @@ fn a_damaged_second_copy_of_a_run_costs_nothing() {
 }
 
 #[test]
-fn a_manifest_or_current_is_repaired_at_the_start() {
+fn manifest_or_current_is_repaired_at_startup() {
     for kind in [
         Kind::Manifest,
         Kind::ManifestTwin,
@@ -407,9 +412,9 @@ fn a_manifest_or_current_is_repaired_at_the_start() {
     }
 }
 
-/// Without them nobody knows which runs there are. The node does not guess, and does not start.
+/// Without them, the set of SSTables is unknown. The node fails to start rather than guess.
 #[test]
-fn both_manifests_or_both_currents_stop_the_start() {
+fn damage_to_both_manifests_or_both_currents_prevents_startup() {
     for (kind, twin) in [
         (Kind::Manifest, Kind::ManifestTwin),
         (Kind::Current, Kind::CurrentTwin),
@@ -451,10 +456,11 @@ fn many_rows() -> PreparedStore {
     PreparedStore::of(&disk, &ledger)
 }
 
-/// The same block in both copies of a group's run: reads of its keys and listings across them are refused with the name of the run, never
-/// answered with "not found". Other keys of the group are served.
+/// The same block is damaged in both copies of a group's SSTable. Reads of its keys and listings
+/// across them fail with an error that names the SSTable, never with "not found". The group's other
+/// keys are served.
 #[test]
-fn a_run_damaged_in_both_copies_refuses_its_range_by_name() {
+fn sstable_damaged_in_both_copies_is_named_in_read_errors() {
     let whole = many_rows();
     let kinds = by_kind(&whole.copy().0);
     let of_group = |spot: &&Spot| spot.path.to_string_lossy().contains("/g1/");
@@ -478,7 +484,7 @@ fn a_run_damaged_in_both_copies_refuses_its_range_by_name() {
         assert_eq!(outcome.stopped, None);
         let refused = &outcome.found.refused;
         if refused.is_empty() {
-            continue; // Rows that nobody asked for: of releases, sessions.
+            continue; // No request read these rows (releases, sessions).
         }
         some_refused += 1;
         some_served += usize::from(outcome.found.right > 0);
@@ -511,9 +517,10 @@ fn a_run_damaged_in_both_copies_refuses_its_range_by_name() {
     );
 }
 
-/// Nobody knows where the contents of that block lie. If the start needs them, it is refused; otherwise those objects are.
+/// The locations in that block are lost. Startup fails if it needs them. Otherwise, reads of those
+/// objects fail.
 #[test]
-fn places_damaged_in_both_copies_are_refused_by_name() {
+fn location_index_damaged_in_both_copies_is_named_in_errors() {
     let whole = many_rows();
     let kinds = by_kind(&whole.copy().0);
     let of_places = |spot: &&Spot| spot.path.to_string_lossy().contains("/places/");
@@ -553,7 +560,7 @@ fn places_damaged_in_both_copies_are_refused_by_name() {
 // ---- small files ----
 
 #[test]
-fn identity_and_boot_number_are_repaired_from_their_twins() {
+fn identity_and_boot_number_are_repaired_from_mirror_copies() {
     for (kind, file) in [
         (Kind::Identity, "identity"),
         (Kind::IdentityTwin, "identity"),
@@ -573,7 +580,7 @@ fn identity_and_boot_number_are_repaired_from_their_twins() {
 }
 
 #[test]
-fn both_copies_of_a_small_file_stop_the_start() {
+fn damage_to_both_copies_of_a_small_file_prevents_startup() {
     for file in ["identity", "boot"] {
         let (disk, ledger) = worn();
         flip(&disk, Path::new(&format!("/data/{file}")), 20);
@@ -587,15 +594,15 @@ fn both_copies_of_a_small_file_stop_the_start() {
     }
 }
 
-// ---- what is in memory ----
+// ---- in-memory state ----
 
-/// The end of every process loses them. Log and runs have everything.
+/// They are lost whenever the process exits. The log and the SSTables have everything.
 #[test]
-fn overlay_and_block_cache_are_rebuilt_from_the_log_and_the_runs() {
+fn memtable_and_block_cache_are_rebuilt_from_log_and_sstables() {
     let (disk, ledger) = worn();
     let outcome = run_on_damaged(&disk.after_power_cut(&Choice::None), &ledger).unwrap();
     assert!(outcome.serves_everything(), "{outcome:?}");
-    assert!(outcome.replayed > 0, "there was an overlay");
+    assert!(outcome.replayed > 0, "the memtable was not empty");
     assert_eq!((outcome.damage.len(), outcome.repaired.len()), (0, 0));
 }
 
@@ -606,9 +613,10 @@ fn in_memory() -> NodeOptions {
     }
 }
 
-/// It is rebuilt from checkpoint and log, also after another engine, and the other way round.
+/// It is rebuilt from the checkpoint and the log, including after a switch to or from another
+/// engine.
 #[test]
-fn the_memory_engine_is_rebuilt() {
+fn memory_engine_is_rebuilt() {
     let (disk, ledger) = worn();
     let outcome = run_on_damaged_with(&disk, &ledger, &in_memory()).unwrap();
     assert!(outcome.serves_everything(), "{outcome:?}");
@@ -620,9 +628,9 @@ fn the_memory_engine_is_rebuilt() {
     assert!(back.serves_everything(), "{back:?}");
 }
 
-/// Without a checkpoint, or with a run that is damaged in both copies, the start is refused.
+/// Startup fails without a checkpoint, or with an SSTable that is damaged in both copies.
 #[test]
-fn the_memory_engine_never_begins_empty() {
+fn memory_engine_never_starts_empty() {
     for engine in [small_options(), in_memory()] {
         let (disk, ledger) = worn();
         for (path, _) in disk.files() {
@@ -660,10 +668,11 @@ fn the_memory_engine_never_begins_empty() {
 
 // ---- the end of a stream ----
 
-/// Damage hides the end of the blob stream, and a durable table of places names items there. These are refused. New items are written in their
-/// place, and a crash must not lose them, although they lie before the point up to which the table was complete.
+/// Damage hides the end of the blob stream, and the durable location index refers to items there.
+/// Reads of those items fail. New items are written over them, and a crash must not lose these,
+/// even though they precede the point up to which the index was complete.
 #[test]
-fn what_follows_a_lost_tail_survives_the_next_crash() {
+fn writes_after_a_lost_tail_survive_the_next_crash() {
     let (disk, ledger) = worn();
     phases::simulate(6, async {
         let world = World::start(&disk, &small_options(), ledger.clone())
@@ -682,7 +691,7 @@ fn what_follows_a_lost_tail_survives_the_next_crash() {
     })
     .unwrap();
     let disk = disk.after_kill();
-    // The batches from the first of the three objects on.
+    // The batches starting at the first of the three objects.
     let blob = |spot: &&Spot| spot.path.to_string_lossy().contains("/blob-");
     let kinds = by_kind(&disk);
     let frames: Vec<&Spot> = kinds[&Kind::RecordHeader(Record::Frame)]

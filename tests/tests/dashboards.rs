@@ -1,4 +1,4 @@
-//! Dashboards and alerts show something: every metric that they name exists.
+//! Checks that every metric used by the dashboards and alerts exists.
 
 #![allow(clippy::unwrap_used)]
 
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// The words of a text that look like names of our metrics.
+/// The words in a text that look like our metric names.
 fn metrics(text: &str) -> BTreeSet<String> {
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let words = text.split(|c: char| !is_part(c));
@@ -20,7 +20,7 @@ fn metrics(text: &str) -> BTreeSet<String> {
     names.collect()
 }
 
-/// docs/metrics.md is written from the metrics of the code.
+/// docs/metrics.md is generated from the metrics in the code.
 #[test]
 fn dashboards_and_alerts_use_only_metrics_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
@@ -32,7 +32,7 @@ fn dashboards_and_alerts_use_only_metrics_that_exist() {
         let unknown: Vec<_> = used.difference(&known).collect();
         assert!(
             unknown.is_empty(),
-            "{file} names what docs/metrics.md does not have: {unknown:?}"
+            "{file} uses metrics that are not in docs/metrics.md: {unknown:?}"
         );
     }
 }

@@ -1,5 +1,6 @@
-//! A disk that fails at each operation in turn: EIO, ENOSPC, failed and hanging fsyncs. The node may refuse requests, or end. It never panics,
-//! and after a restart everything that it acknowledged is there.
+//! Fails each disk operation in turn with EIO, ENOSPC, or a failed or hanging fsync. The node may
+//! reject requests or exit. It never panics, and everything that it acknowledged is present after a
+//! restart.
 //!
 //! A sample runs by default; `MINIKV_FAULT_STRIDE=1` fails every operation.
 
@@ -19,14 +20,14 @@ use minikv_tests::phases::{self, PreparedStore};
 use minikv_tests::steps::{Shape, Step};
 use minikv_tests::world::{World, small_options};
 
-/// A node refuses a request earlier than that.
+/// Longer than a node takes to reject a request.
 const STEP_TIMEOUT: Duration = Duration::from_secs(40);
 
 fn stride(default: usize) -> usize {
     std::env::var("MINIKV_FAULT_STRIDE").map_or(default, |stride| stride.parse().unwrap())
 }
 
-/// Does the ten steps of one group. Errors do not matter. Ends early if a step gets no answer.
+/// Runs the ten single-group steps, ignoring errors. Stops early if a step gets no response.
 async fn all_steps(world: &World) {
     for step in Step::OF_ONE_GROUP {
         if clock::timeout(STEP_TIMEOUT, step.run(world, 0, Shape::ONE_GROUP))
@@ -53,7 +54,8 @@ fn operations(store: &PreparedStore) -> Vec<OpKind> {
     disk.history()[from..].iter().map(|op| op.kind).collect()
 }
 
-/// Does the steps with a fault at one operation, then recovers from a power cut, from a kill, and from both.
+/// Runs the steps with a fault at one operation, then recovers from a power cut, from a kill, and
+/// from both.
 fn survives(
     store: &PreparedStore,
     number: usize,
@@ -86,7 +88,7 @@ fn recovers(disk: &SimDisk, ledger: &Ledger) -> Result<(), String> {
     let cut = disk.after_power_cut(&Choice::None);
     phases::recover(&cut, &again(ledger), Shape::ONE_GROUP)
         .map_err(|what| format!("after a power cut: {what}"))?;
-    // What a failed fsync lost is still in the cache. Recovery must not count on it.
+    // Data that a failed fsync lost is still in the cache. Recovery must not rely on it.
     let killed = disk.after_kill();
     phases::recover(&killed, ledger, Shape::ONE_GROUP)
         .map_err(|what| format!("after a kill: {what}"))?;
@@ -122,27 +124,27 @@ fn every_operation(pick: impl Fn(OpKind) -> bool, fault: Fault, default_stride: 
     assert!(tried > 0);
 }
 
-/// It costs at most an answer.
+/// At worst, a request fails.
 #[test]
-fn an_io_error_anywhere_loses_nothing_acknowledged() {
+fn io_error_anywhere_loses_nothing_acknowledged() {
     every_operation(|kind| !is_sync(kind), Fault::Eio, 7);
 }
 
-/// It costs at most an answer.
+/// At worst, a request fails.
 #[test]
 fn no_space_anywhere_loses_nothing_acknowledged() {
     every_operation(|kind| !is_sync(kind), Fault::Enospc, 7);
 }
 
-/// A failed fsync is not repeated, and what it should have saved is not acknowledged.
+/// A failed fsync is not retried, and the data that it covered is not acknowledged.
 #[test]
-fn a_failed_fsync_anywhere_is_never_acknowledged() {
+fn failed_fsync_anywhere_is_never_acknowledged() {
     every_operation(is_sync, Fault::Eio, 3);
 }
 
-/// The fsync takes five seconds. Answers are late, and the node continues.
+/// The fsync takes five seconds. Responses are delayed, and the node continues.
 #[test]
-fn a_hanging_fsync_anywhere_only_delays() {
+fn hanging_fsync_anywhere_only_causes_a_delay() {
     every_operation(is_sync, Fault::Hang, 3);
 }
 
@@ -150,9 +152,9 @@ fn is_sync(kind: OpKind) -> bool {
     matches!(kind, OpKind::Sync | OpKind::SyncDir)
 }
 
-/// While the log's fsync hangs, the writer gets no answer, and no reader sees the write.
+/// While the log's fsync hangs, the writer gets no response and no reader sees the write.
 #[test]
-fn neither_the_answer_nor_the_state_is_ahead_of_the_log() {
+fn write_is_neither_acknowledged_nor_visible_before_its_fsync() {
     let store = PreparedStore::new().unwrap();
     let new = Content::from(Piece::new(4242, 500));
     let writes = [
@@ -190,9 +192,10 @@ fn held_back(disk: &SimDisk, ledger: &Ledger, key: &str, op: Op) -> Result<(), S
             for _ in 0..15 {
                 clock::sleep(Duration::from_millis(100)).await;
                 if answered.load(Ordering::Relaxed) {
-                    return Err("it was answered before the log was synced".to_owned());
+                    return Err("it was acknowledged before the log was synced".to_owned());
                 }
-                // A reader may have to wait or be refused; it must not see what is not durable.
+                // A reader may have to wait or be rejected, but must not see data that is not
+                // durable.
                 let read = observe::key(world.client.kv(), &bucket, key);
                 if let Ok(Ok(seen)) = clock::timeout(Duration::from_millis(50), read).await
                     && seen != before

@@ -10,9 +10,10 @@ use minikv_tests::cluster::nodes::usual_latency;
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
 
-/// Seed 8003766: a leader with a full disk asks while nobody hears it. Disks were slow, so an election timeout is seconds away.
+/// Seed 8003766: a leader with a full disk requests a transfer while its messages are lost. Disks
+/// were slow, so the election timeout is several seconds.
 #[test]
-fn a_leader_asks_for_a_successor_until_one_leads() {
+fn full_leader_retries_the_transfer_until_another_node_leads() {
     Sim::new(7).run(async {
         let world = ThreeNodes::start(7).await;
         let leads = |node| world.node(node).replicas().iter().any(|copy| copy.leads);
@@ -38,16 +39,16 @@ fn a_leader_asks_for_a_successor_until_one_leads() {
         let (unheard, ()) = futures::join!(unheard, fills);
         assert!(unheard.is_err());
         world.net.clear_cuts();
-        // The entry that reaches node 2 now lets its election timeout begin anew.
+        // The entry that now reaches node 2 resets its election timeout.
         let soon = Duration::from_secs(4);
         world.until("node 2 leads", soon, || !leads(1)).await;
         assert_eq!(world.get(2, "key 7").await, content(SMALL));
     });
 }
 
-/// Also if the full member is the leader, clients continue through all nodes.
+/// Clients continue through all nodes, even if the full member is the leader.
 #[test]
-fn a_full_member_does_not_stop_the_group() {
+fn full_member_does_not_stop_the_group() {
     for full in 1..=3 {
         Sim::new(10 + full).run(async {
             let world = ThreeNodes::start(10 + full).await;
@@ -67,9 +68,9 @@ fn a_full_member_does_not_stop_the_group() {
     }
 }
 
-/// Small objects would use up the ballast of both, and then nothing could be deleted any more.
+/// Small objects would use up the reserved space of both, and then nothing could be deleted.
 #[test]
-fn two_full_members_refuse_writes_whoever_leads() {
+fn two_full_members_reject_writes_with_any_leader() {
     for with_room in 1..=3 {
         Sim::new(40 + with_room).run(async {
             let world = ThreeNodes::start(40 + with_room).await;
@@ -92,9 +93,10 @@ fn two_full_members_refuse_writes_whoever_leads() {
     }
 }
 
-/// It takes the entries that the others commit for as long as its ballast lasts, and acknowledges none after that.
+/// It stores the entries that the others commit until its reserved space runs out, and acknowledges
+/// none after that.
 #[test]
-fn a_member_whose_ballast_is_used_up_catches_up_when_it_has_room() {
+fn member_out_of_reserved_space_catches_up_once_space_is_freed() {
     Sim::new(50).run(async {
         let world = ThreeNodes::start(50).await;
         world.nodes.fill(3, 0, Duration::from_secs(3600));
@@ -120,10 +122,11 @@ fn a_member_whose_ballast_is_used_up_catches_up_when_it_has_room() {
     });
 }
 
-/// A member's fsyncs hang for half a minute. Within seconds other members lead its groups, and reads and writes continue through them. The
-/// writes of its own clients are refused at once, and what they read comes from the others. Afterwards it catches up.
+/// A member's fsyncs hang for half a minute. Within seconds, other members lead its groups, and
+/// reads and writes continue through them. Its own clients' writes are rejected immediately, and
+/// their reads are served by the others. Afterwards it catches up.
 #[test]
-fn a_stalled_disk_stops_only_its_own_node() {
+fn stalled_disk_stops_only_its_own_node() {
     for hung in 1..=3 {
         Sim::new(20 + hung).run(async {
             let world = ThreeNodes::start(20 + hung).await;

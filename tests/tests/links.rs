@@ -1,11 +1,11 @@
-//! The manual leads somewhere: what a page links to, or names as a file of the source, is there.
+//! Checks that every link target and source file mentioned in the manual exists.
 
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// All files below a directory whose names end so.
+/// Collects all files below a directory that have this extension.
 fn files(dir: &Path, end: &str, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
@@ -17,7 +17,7 @@ fn files(dir: &Path, end: &str, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// What stands between `open` and `close`, each time.
+/// Every substring between `open` and `close`.
 fn between<'a>(text: &'a str, open: &str, close: char) -> Vec<&'a str> {
     let starts = text
         .match_indices(open)
@@ -60,14 +60,14 @@ fn every_link_and_source_file_in_the_manual_exists() {
     }
     assert!(
         missing.is_empty(),
-        "pages name what is not there:\n{}",
+        "pages refer to files that do not exist:\n{}",
         missing.join("\n")
     );
 }
 
-/// A threat without a test is one that nothing stops for long.
+/// A defense without a test does not last.
 #[test]
-fn every_test_that_the_page_of_threats_names_exists() {
+fn every_test_named_on_the_threats_page_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut sources = Vec::new();
     for part in ["core/src", "gateway", "net", "tests/tests"] {

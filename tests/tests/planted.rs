@@ -1,5 +1,5 @@
-//! The table of planted bugs (`minikv_tests::planted`) has exactly those that the core has, and names tests that exist.
-//! `planted-bugs` checks that these tests catch them.
+//! Checks that the table of planted bugs (`minikv_tests::planted`) matches the bugs in the core,
+//! and names tests that exist. `planted-bugs` checks that these tests catch them.
 
 #![allow(clippy::unwrap_used)]
 
@@ -52,7 +52,7 @@ fn every_test_that_the_table_names_exists() {
 }
 
 #[test]
-fn the_table_has_exactly_the_bugs_that_the_core_has() {
+fn table_matches_the_planted_bugs_in_the_core() {
     let core = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/src");
     let mut in_core = BTreeSet::new();
     for entry in fs::read_dir(core).unwrap() {
@@ -63,7 +63,7 @@ fn the_table_has_exactly_the_bugs_that_the_core_has() {
         }
     }
     let in_table: BTreeSet<String> = planted::ALL.iter().map(|bug| bug.name.to_owned()).collect();
-    assert_eq!(in_table.len(), planted::ALL.len(), "a bug is there twice");
+    assert_eq!(in_table.len(), planted::ALL.len(), "a bug is listed twice");
     let missing: Vec<_> = in_core.difference(&in_table).collect();
     let unknown: Vec<_> = in_table.difference(&in_core).collect();
     assert!(missing.is_empty(), "tests/src/planted.rs lacks {missing:?}");

@@ -1,4 +1,4 @@
-//! Quotas on three simulated nodes: what happens while the room is dealt out anew, and right after an upgrade.
+//! Quotas on three simulated nodes, during a reallocation and right after an upgrade.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -13,7 +13,7 @@ use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::request_steps::{Hold, RequestSteps, Step};
 use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
 
-/// A cluster of the newest version, and what watches its messages.
+/// Starts a cluster at the newest version, with an observer of its messages.
 async fn start(seed: u64) -> (ThreeNodes, RequestSteps) {
     let world = ThreeNodes::start(seed).await;
     let steps = RequestSteps::default();
@@ -59,8 +59,9 @@ async fn is_full(world: &ThreeNodes, node: u64, key: &str) {
     assert!(is_full, "{full:?}");
 }
 
-/// Does `work`, which deals out the room of the bucket anew, through a node that does not lead the first data group. That group hears of it
-/// when `meanwhile` is over, and the other one in time.
+/// Runs `work`, which reallocates the bucket's quota through a node that does not lead the first
+/// data group. That group is notified only after `meanwhile` has finished, and the other group on
+/// time.
 async fn while_one_group_hears_late<T>(
     (world, steps): (&ThreeNodes, &RequestSteps),
     work: impl Future<Output = T>,
@@ -70,7 +71,7 @@ async fn while_one_group_hears_late<T>(
     let meanwhile = async {
         let is_held = || steps.kept(hold) > 0;
         let soon = Duration::from_secs(5);
-        world.until("a group hears late", soon, is_held).await;
+        world.until("the message to one group is held", soon, is_held).await;
         meanwhile.await;
         for (from, to, message) in steps.release(hold) {
             world.net.deliver(from, to, message);
@@ -79,16 +80,17 @@ async fn while_one_group_hears_late<T>(
     join(work, meanwhile).await.0
 }
 
-/// An object is deleted in one group and another one is written in the other, while the room is dealt out. They were never there together,
-/// so both together are no reason to refuse the write that waits.
+/// During a quota allocation, an object is deleted in one group and another is written in the
+/// other. They never existed at the same time, so their combined usage is no reason to reject the
+/// waiting write.
 #[test]
-fn a_write_has_room_although_an_object_moves_meanwhile() {
+fn write_fits_although_an_object_moves_during_allocation() {
     Sim::new(1).run(async {
         let (world, steps) = start(1).await;
         let [old, new, waiting] =
             [(2, "old"), (1, "new"), (2, "waiting")].map(|(group, name)| world.key_in(group, name));
         world.put(1, &old, SMALL).await;
-        // One more has room. Its place is dealt to the first group.
+        // One more object fits. Its quota is allocated to the first group.
         set_limit(&world, 1, objects(2)).await;
         let leader = world.nodes.leader(1).unwrap();
         let other = 1 + leader % 3;
@@ -105,9 +107,10 @@ fn a_write_has_room_although_an_object_moves_meanwhile() {
     });
 }
 
-/// An object is deleted in a group that waits for its share. Its place can be used once, not twice.
+/// An object is deleted in a group that is waiting for its share. The freed quota can be used once,
+/// not twice.
 #[test]
-fn room_that_is_freed_meanwhile_is_dealt_out_once() {
+fn quota_freed_during_allocation_is_allocated_once() {
     Sim::new(2).run(async {
         let (world, steps) = start(2).await;
         let [old, new, more] =
@@ -127,15 +130,16 @@ fn room_that_is_freed_meanwhile_is_dealt_out_once() {
     });
 }
 
-/// A moment after an upgrade some nodes have not heard of it. Writes through them deal out the room of a quota like all others.
+/// Right after an upgrade, some nodes do not know of it yet. Writes through them allocate quota
+/// like any others.
 #[test]
-fn a_quota_works_on_nodes_that_have_not_heard_of_the_upgrade() {
+fn quota_works_on_nodes_that_do_not_know_of_the_upgrade_yet() {
     Sim::new(3).run(async {
         let world = ThreeNodes::start(3).await;
         // Before the upgrade, so that nothing else takes time after it.
         world.put(3, "first", SMALL).await;
         upgrade(&world).await;
-        // A group gets half of the room that is left, so the write needs a deal.
+        // A group gets half of the remaining quota, so the write needs an allocation.
         let limit = Limit {
             bytes: Some(2 * content(SMALL).len() as u64),
             objects: None,

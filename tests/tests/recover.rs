@@ -1,5 +1,5 @@
-//! `minikv recover`: a single voter that lost an acknowledged entry reports what would be lost, and serves again once that was accepted. Later
-//! entries are never mixed up with lost ones.
+//! `minikv recover`: a single voter that lost an acknowledged entry reports what would be lost, and
+//! serves again once the loss is accepted. Later entries are never confused with lost ones.
 
 #![allow(clippy::unwrap_used)]
 
@@ -26,10 +26,10 @@ fn run(disk: &SimDisk, accept: bool) -> Result<Recovery, String> {
         found = Some(done.map_err(|error| error.to_string())?);
         Ok(())
     })?;
-    found.ok_or("it says nothing".to_owned())
+    found.ok_or("it returned no result".to_owned())
 }
 
-/// The entries of the group behind its checkpoint.
+/// The group's entries after its checkpoint.
 fn unapplied(disk: &SimDisk) -> Vec<Spot> {
     let kept = run(&disk.after_kill(), false).unwrap();
     assert_eq!(kept.trouble, None, "nothing was damaged yet");
@@ -80,7 +80,7 @@ async fn put(world: &World, key: &str, piece: Piece) {
 /// The group serves what was written before the damage, and accepts new writes, large ones too.
 fn serves(disk: &SimDisk) -> Result<(), String> {
     phases::simulate(10, async {
-        // The earlier history does not hold any more.
+        // The earlier history no longer applies.
         let world = World::start(disk, &small_options(), Ledger::default()).await;
         let world = world.map_err(|error| error.to_string())?;
         world.client.create_bucket("b", false).await.ok();
@@ -116,10 +116,11 @@ fn serves(disk: &SimDisk) -> Result<(), String> {
     })
 }
 
-/// An acknowledged entry behind the checkpoint is damaged, and the group answers nothing. The command reports what would be lost, and changes
-/// nothing. Once that is accepted, the group serves what came before, and stage ids do not collide.
+/// An acknowledged entry after the checkpoint is damaged, and the group serves nothing. The command
+/// reports what would be lost without changing anything. Once the loss is accepted, the group
+/// serves the earlier data, and stage IDs do not collide.
 #[test]
-fn a_lost_entry_is_named_given_up_and_never_mixed_up_with_what_follows() {
+fn lost_entry_is_reported_and_never_confused_with_later_ones() {
     let (disk, ledger) = PreparedStore::aged().unwrap().copy();
     let entries = unapplied(&disk);
     assert!(entries.len() >= 3, "{} entries", entries.len());
@@ -155,7 +156,7 @@ fn a_lost_entry_is_named_given_up_and_never_mixed_up_with_what_follows() {
     let known = told.lost.iter().filter_map(|entry| entry.what.as_deref());
     let known: Vec<&str> = known.collect();
     assert!(known.contains(&"put b/behind-chunked"), "{known:?}");
-    assert_eq!(run(&disk, false).unwrap(), told, "asking changed something");
+    assert_eq!(run(&disk, false).unwrap(), told, "the dry run changed something");
 
     let done = run(&disk, true).unwrap();
     assert_eq!((done.accepted, done.incarnation), (true, 2));
@@ -166,14 +167,14 @@ fn a_lost_entry_is_named_given_up_and_never_mixed_up_with_what_follows() {
         (None, false, 2)
     );
     serves(&disk).unwrap();
-    // And after a crash of that, with everything it wrote.
+    // The same holds after a crash, with everything that was written since.
     let again = run(&disk.after_power_cut(&Choice::None), false).unwrap();
     assert_eq!((again.trouble, again.incarnation), (None, 2));
 }
 
 /// No entry is lost. The group is read-only until the command gives it a vote in a new term.
 #[test]
-fn a_lost_vote_is_replaced_by_one_that_cannot_have_been_given() {
+fn lost_vote_is_replaced_by_a_vote_in_an_unused_term() {
     let (disk, ledger) = PreparedStore::aged().unwrap().copy();
     let votes = by_kind(&disk)
         .remove(&Kind::RecordHead(Record::Vote))
@@ -210,7 +211,8 @@ fn a_lost_vote_is_replaced_by_one_that_cannot_have_been_given() {
     serves(&disk).unwrap();
 }
 
-/// After a kill or a power cut at any disk operation the same command continues. The group never serves half recovered.
+/// After a kill or a power cut at any disk operation, rerunning the command resumes it. The group
+/// never serves while partly recovered.
 #[test]
 fn accepting_a_loss_may_crash_anywhere_and_be_repeated() {
     let (disk, _) = PreparedStore::aged().unwrap().copy();
@@ -246,9 +248,9 @@ fn accepting_a_loss_may_crash_anywhere_and_be_repeated() {
     assert!(finished > 20, "{finished} states");
 }
 
-/// And nothing is created.
+/// Nothing is created in that case.
 #[test]
-fn a_missing_directory_or_group_is_reported() {
+fn missing_directory_or_group_is_reported() {
     let disk = SimDisk::new(1);
     assert!(
         run(&disk, true)

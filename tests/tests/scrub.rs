@@ -22,7 +22,7 @@ use minikv_tests::world::{World, small_options};
 /// Time for two passes of the scrubber, with repairs.
 const SCRUBBED: Duration = Duration::from_secs(30);
 
-/// Nobody reads the damaged contents, and `status` reports the repair.
+/// The damaged contents are never read, and `status` reports the repair.
 #[test]
 fn damage_on_one_member_is_repaired_without_a_reader() {
     Sim::new(1).run(async {
@@ -46,7 +46,7 @@ fn damage_on_one_member_is_repaired_without_a_reader() {
 
 /// The restarted node finds the repaired copy, not the damaged one.
 #[test]
-fn a_repair_survives_a_power_cut() {
+fn repair_survives_a_power_cut() {
     Sim::new(2).run(async {
         let world = ThreeNodes::start(2).await;
         world.put(1, "large", LARGE).await;
@@ -65,10 +65,11 @@ fn a_repair_survives_a_power_cut() {
     });
 }
 
-/// A leader sends a snapshot to a member that lags, and cannot read some payloads itself. The member gets them from the third one. As long as
-/// that cannot be reached, a reader gets "unavailable", not "damaged".
+/// A leader sends a snapshot to a lagging member, but cannot read some payloads itself. The member
+/// gets them from the third member. While that one is unreachable, a reader gets "unavailable", not
+/// "damaged".
 #[test]
-fn a_payload_missing_in_a_snapshot_is_read_from_another_member() {
+fn payload_missing_from_a_snapshot_is_read_from_another_member() {
     const KEYS: std::ops::Range<u64> = 4_001..4_005;
     Sim::new(8).run(async {
         let world = ThreeNodes::start(8).await;
@@ -108,7 +109,7 @@ fn a_payload_missing_in_a_snapshot_is_read_from_another_member() {
                 .any(|copy| copy.installs > 0)
         };
         world
-            .until("node 3 took over a state", SCRUBBED, installed)
+            .until("node 3 installed a snapshot", SCRUBBED, installed)
             .await;
         let damage = world.node(3).status().await.damage;
         assert!(
@@ -128,14 +129,14 @@ fn a_payload_missing_in_a_snapshot_is_read_from_another_member() {
         for value in KEYS {
             assert_eq!(world.get(3, &key(value)).await, content(value));
         }
-        // After a restart only the rows tell what is missing.
+        // After a restart, only the rows show what is missing.
         clock::sleep(SCRUBBED).await;
         assert_eq!(world.damaged(3).await, [""; 0]);
         world.settle(SCRUBBED).await;
     });
 }
 
-/// The member installs a snapshot, and votes meanwhile.
+/// The member installs a snapshot, and keeps voting in the meantime.
 #[test]
 fn rows_damaged_in_both_copies_come_from_another_member() {
     Sim::new(3).run(async {
@@ -185,7 +186,7 @@ fn damaged_rows_are_replaced_once_the_disk_allows_it() {
             world.put(1, &format!("key {number}"), SMALL).await;
         }
         world.node(2).checkpoint_now().await.unwrap();
-        // Behind the checkpoint: a start applies these again.
+        // These come after the checkpoint, so a restart applies them again.
         for number in 0..6 {
             world.put(1, &format!("key {number}"), SMALL + 10).await;
         }
@@ -248,10 +249,10 @@ async fn restart_with_a_damaged_log(world: &ThreeNodes) {
     assert!(world.node(2).ready().is_err(), "it knows what it lost");
 }
 
-/// A member that lost votes and entries takes no part when it starts. The leader repairs it, and afterwards the group can lose another
-/// member.
+/// A member that lost votes and entries does not participate when it starts. The leader repairs it,
+/// and afterwards the group can lose another member.
 #[test]
-fn a_member_with_a_damaged_log_is_repaired_and_votes_again() {
+fn member_with_a_damaged_log_is_repaired_and_votes_again() {
     Sim::new(4).run(async {
         let world = ThreeNodes::start(4).await;
         restart_with_a_damaged_log(&world).await;
@@ -284,7 +285,7 @@ fn a_member_with_a_damaged_log_is_repaired_and_votes_again() {
 
 /// Seed 8002968: the member's disk hung for longer than a leader keeps the checkpoint that it has offered.
 #[test]
-fn a_repair_whose_checkpoint_is_gone_begins_again_at_once() {
+fn repair_restarts_immediately_if_its_checkpoint_is_gone() {
     Sim::new(4).run(async {
         let world = ThreeNodes::start(4).await;
         restart_with_a_damaged_log(&world).await;
@@ -301,9 +302,10 @@ fn a_repair_whose_checkpoint_is_gone_begins_again_at_once() {
     });
 }
 
-/// There is no copy to repair it from. A scrub reports the damage without a reader, and only that object is refused.
+/// No other copy exists for a repair. A scrub reports the damage without a reader, and only that
+/// object is rejected.
 #[test]
-fn a_single_node_reports_damage_and_never_serves_it() {
+fn single_node_reports_damage_and_never_serves_it() {
     let (disk, ledger) = (SimDisk::new(5), Ledger::default());
     disk.set_capacity(1 << 30);
     let mut options = small_options();
@@ -334,12 +336,12 @@ fn a_single_node_reports_damage_and_never_serves_it() {
         assert_eq!(damage.len(), 1, "{damage:?}");
         assert!(damage[0].ends_with("its bytes do not verify"), "{damage:?}");
         assert!(world.node.scrub_counts().found > 0);
-        // A wrong answer is an error here.
+        // A wrong response is an error here.
         let known = world.client.ledger().lock().clone();
         let found = observe::read_damaged(world.client.kv(), &known).await;
         let refused = found.map_err(|broken| broken.to_string())?.refused;
         assert_eq!(refused.len(), 1, "{refused:?}");
-        // Writing the object again ends the damage.
+        // Overwriting the object clears the damage.
         for (number, key) in ["one", "two"].into_iter().enumerate() {
             let put = Op::Put(Piece::new(number as u64 + 7, 2_000).into());
             world.client.run(&Name::new("b", key), put).await.unwrap();

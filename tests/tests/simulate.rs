@@ -1,4 +1,4 @@
-//! Simulated clusters with faults of each kind; `simulate --seeds N` runs more.
+//! Simulated clusters with faults of each kind. `simulate --seeds N` runs more seeds.
 
 use std::process::Command;
 
@@ -14,7 +14,7 @@ fn simulate_with(mix: &str, arguments: &[&str]) -> String {
         .output();
     let ran = match ran {
         Ok(ran) => ran,
-        Err(error) => panic!("simulate does not start: {error}"),
+        Err(error) => panic!("simulate failed to start: {error}"),
     };
     let said = String::from_utf8_lossy(&ran.stdout).into_owned();
     assert!(ran.status.success(), "{said}");
@@ -24,15 +24,16 @@ fn simulate_with(mix: &str, arguments: &[&str]) -> String {
 /// Crashes, partitions, slow disks, lost and late messages, drifting clocks: acknowledged writes survive, keys are linearizable, replicas
 /// are equal, and within ten seconds after the faults every node serves.
 #[test]
-fn a_cluster_keeps_its_promises_under_all_faults() {
+fn cluster_keeps_its_guarantees_under_all_faults() {
     let said = simulate(&["--seeds", "2", "--storm", "12", "--jobs", "2"]);
     assert!(said.contains(" 0 failed"), "{said}");
 }
 
-/// A node that was away for longer than the others keep their log installs a snapshot, and has the same rows afterwards.
+/// A node that was offline for longer than the others keep their log installs a snapshot, and has
+/// the same rows afterwards.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
-fn a_node_that_was_away_for_long_installs_a_snapshot() {
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+fn node_that_was_offline_for_long_installs_a_snapshot() {
     let said = simulate(&[
         "--seeds",
         "2",
@@ -49,10 +50,10 @@ fn a_node_that_was_away_for_long_installs_a_snapshot() {
     assert!(!said.contains(" 0 snapshots"), "{said}");
 }
 
-/// A node whose disk was restored from an old copy or emptied takes part in nothing any more.
+/// A node whose disk was restored from an old copy or wiped no longer participates.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
-fn a_node_that_lost_its_disk_is_refused() {
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+fn node_that_lost_its_disk_is_rejected() {
     let said = simulate(&[
         "--seeds",
         "2",
@@ -71,7 +72,7 @@ fn a_node_that_lost_its_disk_is_refused() {
 
 /// Nodes join, drain, are removed and replaced while others crash and are cut off.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
 fn nodes_join_and_leave_under_faults() {
     let said = simulate(&[
         "--seeds",
@@ -90,7 +91,7 @@ fn nodes_join_and_leave_under_faults() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
 fn one_node_grows_to_three_under_faults() {
     let said = simulate(&[
         "--seeds",
@@ -109,36 +110,37 @@ fn one_node_grows_to_three_under_faults() {
     assert!(said.contains(" 0 failed"), "{said}");
 }
 
-/// Without faults there is no election, and every request is answered.
+/// Without faults there is no election, and every request gets a response.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
-fn a_quiet_cluster_elects_nobody() {
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+fn cluster_without_faults_holds_no_election() {
     let said = simulate(&["--seeds", "1", "--storm", "15", "--faults", "none"]);
     assert!(said.contains("(0 of unknown outcome)"), "{said}");
 }
 
 /// The same seed gives the same run, step by step, in two processes.
 #[test]
-fn a_seed_can_be_repeated() {
+fn seed_is_reproducible() {
     let said = simulate(&["--seeds", "1", "--from", "7", "--storm", "6", "--twice"]);
     assert!(said.contains(" 0 differ"), "{said}");
 }
 
 /// A minority of five nodes may fail.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
-fn five_nodes_keep_the_same_promises() {
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+fn five_nodes_keep_the_same_guarantees() {
     let said = simulate(&[
         "--seeds", "1", "--from", "5", "--nodes", "5", "--storm", "8",
     ]);
     assert!(said.contains(" 0 failed"), "{said}");
 }
 
-/// The driver of a transaction or an upload crashes or pauses between two steps, gets answers late or never, and meets a new leader:
-/// transactions stay atomic, and nothing is left behind.
+/// The driver of a transaction or an upload crashes or pauses between two steps, gets responses
+/// late or never, and encounters a new leader. Transactions stay atomic, and nothing is left
+/// behind.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
-fn the_driver_of_a_transaction_may_crash_at_any_step() {
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+fn transaction_driver_may_crash_at_any_step() {
     let aimed = "driver-death,driver-delay,gateway-death,gateway-delay,leader-moves,kill-then-power,frames-lost,late-replies";
     let said = simulate(&[
         "--seeds", "2", "--from", "40", "--storm", "12", "--faults", aimed, "--jobs", "2",
@@ -146,10 +148,11 @@ fn the_driver_of_a_transaction_may_crash_at_any_step() {
     assert!(said.contains(" 0 failed"), "{said}");
 }
 
-/// Versions and buckets are linearizable, also while versioning changes and buckets are made and deleted.
+/// Versions and buckets are linearizable, even while versioning changes and buckets are created and
+/// deleted.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
-fn versions_and_buckets_come_and_go_in_one_order() {
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+fn versions_and_buckets_are_linearizable() {
     let said = simulate(&[
         "--seeds",
         "2",
@@ -168,11 +171,11 @@ fn versions_and_buckets_come_and_go_in_one_order() {
     assert!(said.contains(" 0 keys undecided"), "{said}");
 }
 
-/// Who holds a lock is not told that it is gone before its time, although clocks jump and leaders move; and a lock that nobody renews
-/// ends.
+/// A lock holder never sees its lock expire early, even though clocks jump and leaders move. A lock
+/// that is not renewed expires.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
-fn locks_are_held_for_their_time_whatever_clocks_say() {
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+fn locks_last_for_their_ttl_despite_wrong_clocks() {
     let said = simulate(&[
         "--seeds",
         "4",
@@ -188,9 +191,9 @@ fn locks_are_held_for_their_time_whatever_clocks_say() {
     assert!(said.contains(" 0 failed"), "{said}");
 }
 
-/// Who follows the changes of a store misses none, whichever nodes die or lose their leaders meanwhile.
+/// A watcher misses no change, even while nodes crash or lose their leaders.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
 fn watchers_see_every_change_under_faults() {
     let said = simulate(&[
         "--seeds",
@@ -209,7 +212,7 @@ fn watchers_see_every_change_under_faults() {
 
 /// In this seed a node that hosts no group restarts, and the first peers that it knows of are dead.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
 fn restarted_node_without_groups_serves_although_its_first_peers_are_dead() {
     let said = simulate_with(
         "swarm",
@@ -218,9 +221,10 @@ fn restarted_node_without_groups_serves_although_its_first_peers_are_dead() {
     assert!(said.contains(" 0 failed"), "{said}");
 }
 
-/// In this seed the location index names a payload in a lost segment that no row refers to and no other member has.
+/// In this seed, the location index has a payload in a lost segment that no row refers to and no
+/// other member has.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
 fn unreferenced_item_does_not_keep_a_lost_segment_reported() {
     let said = simulate_with(
         "swarm",
@@ -231,7 +235,7 @@ fn unreferenced_item_does_not_keep_a_lost_segment_reported() {
 
 /// In this seed a follower reads a corrupt block while it applies an entry, and a merge then removes the corrupt file.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
 fn replica_stopped_by_a_corrupt_row_restarts_after_the_file_is_gone() {
     let said = simulate_with(
         "swarm",

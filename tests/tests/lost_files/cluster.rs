@@ -58,8 +58,9 @@ async fn assert_node_2_is_repaired(world: &ThreeNodes) {
     }
 }
 
-/// Only nodes 1 and 2 have the newest writes. Node 2 then loses a file and meets node 3 first: together they must not elect a
-/// leader that lacks those writes. Returns `false` if `choose` finds nothing to lose.
+/// Only nodes 1 and 2 have the newest writes. Node 2 then loses a file and connects to node 3
+/// first. Together they must not elect a leader that lacks those writes. Returns `false` if
+/// `choose` finds nothing to lose.
 fn lose_on_one_of_two_holders(
     is_stopped_cleanly: bool,
     choose: impl FnOnce(&SimDisk) -> Option<(PathBuf, Loss)>,
@@ -111,7 +112,7 @@ fn lose_on_one_of_two_holders(
 }
 
 #[test]
-fn a_member_without_its_newest_meta_segment_does_not_vote_away_acknowledged_writes() {
+fn lost_meta_segment_cannot_elect_a_leader_that_lacks_writes() {
     for loss in [Loss::Removed, Loss::EndCut] {
         let newest = |disk: &SimDisk| Some((used_segments(disk, "meta").pop()?, loss));
         assert!(lose_on_one_of_two_holders(false, newest));
@@ -119,7 +120,7 @@ fn a_member_without_its_newest_meta_segment_does_not_vote_away_acknowledged_writ
 }
 
 #[test]
-fn a_member_without_its_log_directory_is_repaired() {
+fn member_without_its_log_directory_is_repaired() {
     let log = |_: &SimDisk| Some((Path::new("/data/log").to_owned(), Loss::Removed));
     assert!(lose_on_one_of_two_holders(false, log));
 }
@@ -132,18 +133,18 @@ fn enumerate(is_stopped_cleanly: bool) {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
-fn every_lost_file_after_a_kill_is_repaired_or_stops_the_start() {
+fn every_lost_file_after_a_kill_is_repaired_or_prevents_startup() {
     enumerate(false);
 }
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
-fn every_lost_file_after_a_clean_stop_is_repaired_or_stops_the_start() {
+fn every_lost_file_after_a_clean_stop_is_repaired_or_prevents_startup() {
     enumerate(true);
 }
 
 #[test]
-fn a_blob_segment_truncated_while_the_node_runs_is_repaired_from_other_members() {
+fn blob_segment_truncated_at_runtime_is_repaired_from_other_members() {
     Sim::new(2).run(async {
         let world = ThreeNodes::start(2).await;
         while used_segments(&world.nodes.disk(2), "blob").len() < 3 {
@@ -169,9 +170,10 @@ fn a_blob_segment_truncated_while_the_node_runs_is_repaired_from_other_members()
     });
 }
 
-/// The follower's disk reports fsyncs that it does not do, so the follower itself cannot know what it has lost.
+/// The follower's disk reports fsyncs that it does not perform, so the follower cannot know what it
+/// has lost.
 #[test]
-fn a_follower_whose_log_went_backwards_is_found_by_its_leader_and_repaired() {
+fn leader_detects_and_repairs_a_follower_whose_log_went_backward() {
     Sim::new(3).run(async {
         let world = ThreeNodes::start(3).await;
         // Node 2 must follow in every group, so that the leaders outlive it.

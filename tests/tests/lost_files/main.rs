@@ -1,5 +1,6 @@
-//! Files and directories that are removed, emptied or truncated. The outcome is complete data or an explicit error: never silence,
-//! a wrong answer or a hang. docs/damage.md describes each case.
+//! Files and directories that are removed, emptied or truncated. The outcome is complete data or an
+//! explicit error, never silent loss, a wrong response or a hang. docs/damage.md describes each
+//! case.
 
 #![allow(clippy::unwrap_used)]
 

@@ -75,7 +75,7 @@ async fn verify(node: &Arc<Node>, how: Upkeep) -> UpkeepReport {
     node.upkeep(how).unwrap()
 }
 
-/// The store starts, stays ready across a restart, and takes writes.
+/// Asserts that the store starts, stays ready across a restart, and accepts writes.
 fn assert_usable(disk: &SimDisk, case: &str) {
     let mut disk = disk.after_kill();
     for number in 100..102 {
@@ -95,7 +95,7 @@ fn enumerate(store: &PreparedStore) {
     for (path, loss) in all_losses(&store.copy().0) {
         let case = format!("{} {loss:?}", path.display());
         let (disk, ledger) = with_loss(store, &path, loss);
-        // A wrong answer, a panic and a hang are errors here.
+        // A wrong response, a panic or a hang is an error here.
         let outcome =
             run_on_damaged(&disk, &ledger).unwrap_or_else(|what| panic!("{case}: {what}"));
         match &outcome.stopped {
@@ -139,9 +139,9 @@ fn every_lost_file_after_a_clean_stop_leaves_complete_data_or_an_explicit_error(
     enumerate(&store(true));
 }
 
-/// Neither the refused start nor `recover` without `--accept-loss` makes the loss final.
+/// Neither the failed start nor `recover` without `--accept-loss` makes the loss permanent.
 #[test]
-fn a_lost_meta_segment_can_be_put_back() {
+fn lost_meta_segment_can_be_restored() {
     let store = store(false);
     let (original, _) = store.copy();
     let newest = used_segments(&original, "meta").pop().unwrap();
@@ -158,9 +158,9 @@ fn a_lost_meta_segment_can_be_put_back() {
     phases::recover(&disk, &ledger, Shape::ONE_GROUP).unwrap();
 }
 
-/// A store of a version without the manifest, or one that has lost the manifest too.
+/// A store from a version without the manifest, or one that has lost the manifest too.
 #[test]
-fn a_lost_newest_segment_is_noticed_without_a_manifest() {
+fn lost_newest_segment_is_detected_without_a_manifest() {
     let store = store(false);
     let newest = used_segments(&store.copy().0, "meta").pop().unwrap();
     let (disk, ledger) = with_loss(&store, &newest, Loss::Removed);
@@ -194,7 +194,7 @@ fn accepting_a_lost_segment_may_crash_anywhere() {
 }
 
 #[test]
-fn a_lost_blob_segment_is_one_line_until_it_is_put_back() {
+fn lost_blob_segment_is_reported_once_until_it_is_restored() {
     let store = store(true);
     let (original, _) = store.copy();
     let path = used_segments(&original, "blob")
@@ -227,9 +227,9 @@ fn a_lost_blob_segment_is_one_line_until_it_is_put_back() {
     });
 }
 
-/// The index has never heard of the objects in it, so compaction would take the file for garbage.
+/// The index never recorded the objects in it, so compaction would treat the file as garbage.
 #[test]
-fn a_blob_segment_lost_before_it_was_indexed_can_be_put_back_later() {
+fn blob_segment_lost_before_indexing_can_be_restored_later() {
     let store = store(false);
     let (original, _) = store.copy();
     let path = used_segments(&original, "blob").pop().unwrap();
@@ -264,7 +264,7 @@ fn files_removed_while_the_node_runs_are_reported_and_restored() {
             // Opens every segment that holds something.
             verify(&world.node, Upkeep::VerifyDeep).await;
             if lose(&disk, &path, loss).await.is_err() {
-                // The start has replaced this manifest or run.
+                // Startup has replaced this manifest or SSTable.
                 return;
             }
             let status = world.node.status().await;
@@ -292,7 +292,7 @@ fn used_by_log(store: &PreparedStore, path: &Path) -> bool {
 }
 
 #[test]
-fn a_small_file_removed_while_the_node_runs_is_reported() {
+fn small_file_removed_at_runtime_is_reported() {
     let (disk, ledger) = PreparedStore::new().unwrap().copy();
     in_simulation(async {
         let world = start(&disk, &ledger).await;

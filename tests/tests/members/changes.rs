@@ -13,7 +13,7 @@ use minikv_tests::cluster::objects::{content, put_bytes};
 
 use crate::world::{CHANGE_TIMEOUT, VALUES, World, key_of, until};
 
-/// Seeds of a test; `MINIKV_MEMBER_SEEDS` runs more.
+/// The seeds of a test. `MINIKV_MEMBER_SEEDS` runs more.
 fn seeds(first: u64, usual: u64) -> Range<u64> {
     let count = std::env::var("MINIKV_MEMBER_SEEDS").map_or(usual, |count| count.parse().unwrap());
     first..first + count
@@ -28,7 +28,7 @@ fn one_node_grows_to_three_and_nothing_is_lost() {
         world.nodes.join();
         world.until_active(2).await;
         clock::sleep(Duration::from_secs(5)).await;
-        assert!(world.all_lie_on(&[1]), "it does not rest at two");
+        assert!(world.all_lie_on(&[1]), "groups must not settle on two nodes");
         world.nodes.join();
         world.until_all_lie_on(&[1, 2, 3]).await;
         world.all_is_there(&[1, 2, 3], VALUES).await;
@@ -45,10 +45,10 @@ fn one_node_grows_to_three_and_nothing_is_lost() {
     });
 }
 
-/// The group grows during an upload, and the new members get the frames that came before them. Also if a member leaves and comes back, so that
-/// it has deleted its frames, while another one is down.
+/// The group grows during an upload, and the new members get the frames sent before they joined.
+/// This also holds if a member leaves, deletes its frames and rejoins while another member is down.
 #[test]
-fn an_upload_goes_on_while_members_change() {
+fn upload_continues_while_members_change() {
     Sim::new(10).run(async {
         let world = Arc::new(World::start(10, 1).await);
         let (grown, back) = (world.slow_upload(4_000), world.slow_upload(4_005));
@@ -86,9 +86,9 @@ fn an_upload_goes_on_while_members_change() {
     });
 }
 
-/// An operator who waits for a drain learns which node it waits for.
+/// An operator who waits for a drain can see which node is blocking it.
 #[test]
-fn a_change_that_waits_names_the_node_that_holds_it_up() {
+fn pending_change_names_the_node_that_blocks_it() {
     Sim::new(40).run(async {
         let world = World::start(40, 3).await;
         world.fill(1).await;
@@ -113,7 +113,7 @@ fn a_change_that_waits_names_the_node_that_holds_it_up() {
 
 /// Node 4 replaces node 3. Every acknowledged write is on the new three members.
 #[test]
-fn a_member_is_replaced_while_clients_write() {
+fn member_is_replaced_while_clients_write() {
     for seed in seeds(2, 2) {
         Sim::new(seed).run(async move {
             let world = Arc::new(World::start(seed, 3).await);
@@ -158,9 +158,9 @@ fn a_member_is_replaced_while_clients_write() {
     }
 }
 
-/// A drained node has no data any more, and can be removed. Before that it cannot.
+/// A node can be removed once it is drained and has no data, but not before.
 #[test]
-fn a_drained_node_can_be_removed() {
+fn drained_node_can_be_removed() {
     Sim::new(4).run(async {
         let world = World::start(4, 3).await;
         world.fill(1).await;
@@ -185,7 +185,7 @@ fn a_drained_node_can_be_removed() {
         })
         .await;
         world.remove(1, 2, false).await.unwrap();
-        until("it heard of it", || world.nodes.is_refused(2)).await;
+        until("it knows that it was removed", || world.nodes.is_refused(2)).await;
         world.all_is_there(&[1, 3, 4], VALUES).await;
         let again = world.drain(1, 2).await.unwrap_err();
         assert!(
@@ -195,10 +195,10 @@ fn a_drained_node_can_be_removed() {
     });
 }
 
-/// A node that was removed by force comes back with all its data. It learns that it was removed, and takes part in nothing. The same with an
-/// empty disk under its id.
+/// A force-removed node restarts with all its data. It learns that it was removed and does not
+/// participate. The same applies to an empty disk under its ID.
 #[test]
-fn a_removed_node_that_comes_back_takes_no_part() {
+fn removed_node_that_restarts_does_not_participate() {
     Sim::new(5).run(async {
         let world = World::start(5, 3).await;
         world.fill(1).await;
@@ -208,7 +208,7 @@ fn a_removed_node_that_comes_back_takes_no_part() {
         world.remove(1, 3, true).await.unwrap();
         world.until_all_lie_on(&[1, 2, 4]).await;
         world.nodes.start(3);
-        until("it hears of its removal", || world.nodes.is_refused(3)).await;
+        until("it knows that it was removed", || world.nodes.is_refused(3)).await;
         let why = world.node(3).refused().unwrap();
         assert!(why.contains("was removed"), "{why}");
         let (kv, scope) = world.nodes.access(3).unwrap();
@@ -226,9 +226,10 @@ fn a_removed_node_that_comes_back_takes_no_part() {
     });
 }
 
-/// The learner crashes before it has everything, and is removed. The group continues, and another node takes its place.
+/// The learner crashes before it has caught up, and is removed. The group continues, and another
+/// node replaces it.
 #[test]
-fn a_learner_that_dies_in_the_middle_is_cancelled() {
+fn learner_that_crashes_while_catching_up_is_canceled() {
     Sim::new(6).run(async {
         let world = World::start(6, 3).await;
         world.fill(1).await;
@@ -250,7 +251,7 @@ fn a_learner_that_dies_in_the_middle_is_cancelled() {
             let members = world.node(1).members();
             members.values().flatten().any(|(node, _)| *node == 4)
         };
-        // Groups in which it was a full member already keep it until another node takes its place.
+        // Groups in which it was already a full member keep it until another node replaces it.
         world.nodes.join();
         world.until_active(5).await;
         world.until_all_lie_on(&[1, 2, 5]).await;
@@ -261,8 +262,8 @@ fn a_learner_that_dies_in_the_middle_is_cancelled() {
 
 /// The leader crashes at each step of a membership change, and another one finishes it.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
-fn a_change_of_members_survives_its_leader_at_every_step() {
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+fn membership_change_survives_a_leader_crash_at_every_step() {
     for seed in seeds(10, 8) {
         Sim::new(seed).run(async move {
             let world = World::start(seed, 3).await;
@@ -270,7 +271,7 @@ fn a_change_of_members_survives_its_leader_at_every_step() {
             world.nodes.join();
             world.until_active(4).await;
             world.drain(1, 3).await.unwrap();
-            // Each seed crashes the leader at another moment.
+            // Each seed crashes the leader at a different moment.
             let mut seen = BTreeMap::new();
             let deadline = clock::now() + CHANGE_TIMEOUT;
             let mut killed = 0;
@@ -301,9 +302,10 @@ fn a_change_of_members_survives_its_leader_at_every_step() {
     }
 }
 
-/// A planned stop costs no election timeout: another node leads before this one has stopped.
+/// A planned stop needs no election timeout, because another node leads before this one has
+/// stopped.
 #[test]
-fn a_leader_that_is_stopped_hands_over_first() {
+fn stopping_leader_transfers_leadership_first() {
     Sim::new(7).run(async {
         let world = World::start(7, 3).await;
         world.fill(1).await;

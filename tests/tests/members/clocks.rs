@@ -1,4 +1,4 @@
-//! A node's clock is set wrong, and nobody is harmed by it.
+//! A wrong clock on one node does no harm.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +13,14 @@ use crate::world::{World, key_of, until};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// The clock of a leader jumps ahead by a month. What it writes has the right time all the same, no upload is too old, and the others lead until
-/// the clock is right again.
+/// A leader's clock jumps ahead by a month. Its writes still get the correct time, no upload
+/// expires, and other nodes lead until the clock is corrected.
 #[test]
-fn a_wrong_clock_expires_nothing_and_leads_nothing() {
+fn node_with_a_wrong_clock_expires_nothing_and_stops_leading() {
     Sim::new(50).run(async {
         let world = World::start(50, 3).await;
         world.fill(1).await;
-        // The nodes have asked each other for the time.
+        // Wait until the nodes have compared their clocks.
         clock::sleep(Duration::from_secs(10)).await;
         let (kv, scope) = world.nodes.access(1).unwrap();
         let bucket = world.bucket.clone();

@@ -1,4 +1,4 @@
-//! A member that comes back to a group with an empty log does not vote before it has everything again.
+//! A member that rejoins a group with an empty log does not vote until it has caught up.
 
 use std::time::Duration;
 
@@ -7,10 +7,11 @@ use minikv_core::env::sim::Sim;
 
 use crate::world::{CHANGE_TIMEOUT, VALUES, World, until};
 
-/// Node `old` is cut off before node `back` leaves the group, and still counts on its vote. Node `back` comes back with an empty log. The two of
-/// them must not elect a leader, because neither has the entries that were committed meanwhile.
+/// Node `old` is cut off before node `back` leaves the group, and still counts on its vote. Node
+/// `back` rejoins with an empty log. The two must not elect a leader, because neither has the
+/// entries committed in the meantime.
 #[test]
-fn a_member_that_comes_back_empty_does_not_elect_an_old_candidate() {
+fn member_that_rejoins_empty_does_not_elect_a_stale_candidate() {
     Sim::new(8).run(async {
         let world = World::start(8, 3).await;
         world.fill(1).await;
@@ -56,7 +57,7 @@ fn a_member_that_comes_back_empty_does_not_elect_an_old_candidate() {
             })
             .await
             .unwrap();
-        until_soon("it is asked back", has).await;
+        until_soon("it is added again", has).await;
         // It only reaches the old candidate.
         world.net.clear_cuts();
         cut([back, old], [stays, spare]);
@@ -72,10 +73,11 @@ fn a_member_that_comes_back_empty_does_not_elect_an_old_candidate() {
     });
 }
 
-/// The log begins with the membership in which the founder was alone. With only the beginning of the log it would be a majority by itself.
+/// The log begins with the membership in which the founder was alone. With only that prefix of the
+/// log, it would be a majority by itself.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "minutes without optimisation")]
-fn a_founder_that_comes_back_empty_does_not_lead_alone() {
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+fn founder_that_rejoins_empty_does_not_lead_alone() {
     Sim::new(9).run(async {
         let world = World::start(9, 1).await;
         world.fill(1).await;
@@ -98,7 +100,7 @@ fn a_founder_that_comes_back_empty_does_not_lead_alone() {
             })
             .await
             .unwrap();
-        until_soon("it is asked back", has).await;
+        until_soon("it is added again", has).await;
         let copy = |node: u64| {
             let mut copies = world.node(node).replicas().into_iter();
             copies.find(|copy| copy.group.0 == 1).unwrap()
@@ -132,7 +134,7 @@ async fn until_soon(what: &str, is_so: impl Fn() -> bool) {
 
 /// All founders are removed, and all other nodes restart. They still find each other, because they remember more nodes than the founders.
 #[test]
-fn a_cluster_outlives_its_founders() {
+fn cluster_outlives_its_founders() {
     Sim::new(10).run(async {
         let world = World::start(10, 3).await;
         world.fill(1).await;
@@ -143,7 +145,7 @@ fn a_cluster_outlives_its_founders() {
         for founder in 1..=3 {
             world.drain(4, founder).await.unwrap();
             let has_none = || world.node(founder).members().is_empty();
-            until("it has given its groups away", has_none).await;
+            until("its groups have moved", has_none).await;
             world.remove(4, founder, false).await.unwrap();
             world.nodes.crash(founder, None);
         }

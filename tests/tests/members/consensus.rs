@@ -1,4 +1,5 @@
-//! The rules of Raft that depend on our adapter: what is durable before it is acknowledged, and who may be elected.
+//! The Raft rules that depend on our adapter: what is durable before it is acknowledged, and which
+//! nodes may be elected.
 
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ fn write_waits_for_the_fsync_of_a_follower() {
     });
 }
 
-/// Frames travel beside Raft and have fsyncs of their own.
+/// Frames are sent outside Raft and have their own fsyncs.
 #[test]
 fn upload_waits_for_the_fsync_of_its_frames() {
     Sim::new(1).run(async {

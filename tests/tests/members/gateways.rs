@@ -30,7 +30,7 @@ impl Gateway {
         let mut options = NodeOptions::new("/gateway");
         options.data_groups = DATA_GROUPS;
         options.limits.segment_bytes = Some(4 << 20);
-        // As the simulated nodes have them, whose segments are short.
+        // The same limits as the simulated nodes, whose segments are short.
         options.limits.inline_bytes = 8 << 10;
         options.limits.chunk_bytes = 16 << 10;
         options.cluster = Some(Cluster::Join(Joining {
@@ -44,7 +44,7 @@ impl Gateway {
         Gateway { node, scope }
     }
 
-    /// Writes until it is acknowledged, as clients do.
+    /// Retries the write until it is acknowledged, as clients do.
     async fn put(&self, world: &World, value: u64) {
         let mut tries = 0;
         while let Err(error) = self.put_once(world, value).await {
@@ -77,7 +77,7 @@ impl Gateway {
     }
 }
 
-/// The server does this in every run of a node.
+/// The server does this each time a node starts.
 pub fn allow(world: &World, node: u64, valid: &[u32]) {
     let valid = valid.iter().copied().collect();
     let tokens = GatewayTokens { valid, next: 3 };
@@ -85,7 +85,7 @@ pub fn allow(world: &World, node: u64, valid: &[u32]) {
 }
 
 #[test]
-fn a_gateway_serves_all_data_while_any_node_is_away() {
+fn gateway_serves_all_data_while_any_one_node_is_offline() {
     Sim::new(31).run(async {
         let world = World::start(31, 3).await;
         (1..=3).for_each(|node| allow(&world, node, &[1, 2]));
@@ -123,7 +123,8 @@ fn a_gateway_serves_all_data_while_any_node_is_away() {
     });
 }
 
-/// Somebody has found the token. Its gateways are told to stop, and those with another token serve on.
+/// The token has leaked. Its gateways are instructed to stop, and those with another token keep
+/// serving.
 #[test]
 fn gateways_stop_when_their_token_is_revoked() {
     Sim::new(32).run(async {

@@ -1,5 +1,6 @@
 //! Nodes join a simulated cluster, leave it and come back. Nothing that was written is lost, and clients continue.
-//! `consensus`, `copies`, `reads` and `retries` test single rules that every member must follow.
+//! `consensus`, `copies`, `reads` and `retries` test individual rules that every member must
+//! follow.
 #![allow(clippy::unwrap_used)]
 
 mod changes;

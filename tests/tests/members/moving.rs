@@ -1,4 +1,4 @@
-//! Groups move from node to node, and clients notice nothing.
+//! Groups move between nodes without affecting clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,10 +14,10 @@ use minikv_tests::cluster::objects::content;
 
 use crate::world::{World, key_of, until};
 
-/// For a request while groups move.
+/// The maximum duration of a request while groups move.
 const LONGEST: Duration = Duration::from_secs(4);
 
-/// Writes and reads through one node, each in turn. Returns the number of requests, and what went wrong.
+/// Alternates writes and reads through one node. Returns the number of requests, and the failures.
 async fn client(
     world: Arc<World>,
     node: u64,
@@ -48,8 +48,8 @@ async fn client(
     (requests, wrong)
 }
 
-/// Two nodes take turns in holding the groups. No request fails, whichever node it was sent to and whatever that node lets go of
-/// meanwhile.
+/// Two nodes take turns hosting the groups. No request fails, whichever node receives it and
+/// whichever groups that node drops in the meantime.
 #[test]
 fn no_request_fails_while_groups_move() {
     Sim::new(30).run(async {
@@ -67,13 +67,13 @@ fn no_request_fails_while_groups_move() {
             .collect();
         world.drain(1, 3).await.unwrap();
         let has_none = |node| world.node(node).members().is_empty();
-        until("node 3 has given its groups away", || has_none(3)).await;
+        until("the groups of node 3 have moved", || has_none(3)).await;
         let swap = |running: Arc<Node>| async move {
             running.undrain(3).await?;
             running.drain(4).await
         };
         world.change(1, swap).await.unwrap();
-        until("node 4 has given its groups away", || has_none(4)).await;
+        until("the groups of node 4 have moved", || has_none(4)).await;
         stop.store(true, Ordering::Relaxed);
         for client in clients {
             let (requests, wrong) = client.await.unwrap();
@@ -83,10 +83,10 @@ fn no_request_fails_while_groups_move() {
     });
 }
 
-/// A download goes on through a node that lets go of the group, for longer than deleted bytes are kept. The leader hears from that node that they
-/// are still read.
+/// A download continues through a node that drops the group, for longer than deleted data is kept.
+/// That node notifies the leader that the data is still being read.
 #[test]
-fn a_download_ends_although_its_node_lets_go_of_the_group() {
+fn download_completes_although_its_node_drops_the_group() {
     /// It has twelve chunks.
     const VALUE: u64 = 4_035;
     Sim::new(34).run(async {
@@ -125,7 +125,7 @@ fn a_download_ends_although_its_node_lets_go_of_the_group() {
         });
         deleted.await.unwrap().unwrap();
         world.drain(1, 3).await.unwrap();
-        until("node 3 has given its groups away", || {
+        until("the groups of node 3 have moved", || {
             world.node(3).members().is_empty()
         })
         .await;
@@ -134,7 +134,7 @@ fn a_download_ends_although_its_node_lets_go_of_the_group() {
         may_end.store(true, Ordering::Relaxed);
         let read = read.await.unwrap().unwrap().unwrap();
         assert_eq!(read, content(VALUE));
-        // And then they are released.
+        // The chunks are released afterwards.
         world.settle(&[1, 2, 4]).await;
     });
 }

@@ -1,4 +1,4 @@
-//! Reads are linearizable and complete, also on a node that lags or is cut off from the others.
+//! Reads are linearizable and complete, even on a node that lags or is cut off from the others.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
 
 #[test]
-fn isolated_leader_answers_no_read() {
+fn isolated_leader_serves_no_read() {
     Sim::new(1).run(async {
         let world = ThreeNodes::start(1).await;
         let key = world.key_in(1, "key");
@@ -24,7 +24,7 @@ fn isolated_leader_answers_no_read() {
 }
 
 #[test]
-fn isolated_node_answers_no_listing() {
+fn isolated_node_serves_no_listing() {
     Sim::new(1).run(async {
         let world = ThreeNodes::start(1).await;
         world.put(1, "key", SMALL).await;

@@ -1,4 +1,4 @@
-//! Every node serves everything: what it does not have, it asks other nodes for.
+//! Every node serves all data, requesting what it does not store from other nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,9 +15,10 @@ use minikv_tests::cluster::objects::content;
 
 use crate::world::{VALUES, World, get, until};
 
-/// With more nodes than copies no node has everything. Small and large objects are read, written and listed through each.
+/// With more nodes than replicas, no node has everything. Small and large objects are read, written
+/// and listed through each node.
 #[test]
-fn a_node_serves_what_lies_elsewhere() {
+fn node_serves_data_stored_on_other_nodes() {
     Sim::new(9).run(async {
         let world = World::start(9, 3).await;
         world.fill(1).await;
@@ -69,7 +70,7 @@ fn a_node_serves_what_lies_elsewhere() {
     });
 }
 
-/// Five nodes and three copies: each node has members of some groups only.
+/// Five nodes and three replicas, so each node hosts only some of the groups.
 async fn spread_out(seed: u64) -> World {
     let world = World::start(seed, 3).await;
     for node in [4, 5] {
@@ -81,9 +82,9 @@ async fn spread_out(seed: u64) -> World {
     world
 }
 
-/// The rows of one page are too long for a message between nodes. Every node lists them all the same.
+/// The rows of one page exceed the size of a message between nodes. Every node can still list them.
 #[test]
-fn a_long_listing_is_told_by_nodes_without_the_rows() {
+fn long_listing_is_served_by_nodes_without_the_rows() {
     const OBJECTS: usize = 1_500;
     Sim::new(21).run(async {
         let world = spread_out(21).await;
@@ -116,10 +117,10 @@ fn a_long_listing_is_told_by_nodes_without_the_rows() {
     });
 }
 
-/// The parts of an upload are too many rows for a message between nodes. Through every node they are read as of one moment, the upload is
-/// completed, and the object is read.
+/// The part rows of an upload exceed the size of a message between nodes. Through every node, they
+/// are read as one snapshot, the upload is completed, and the object is read.
 #[test]
-fn an_upload_of_thousands_of_parts_ends_through_nodes_without_its_rows() {
+fn upload_with_many_parts_completes_through_nodes_without_its_rows() {
     const PARTS: u32 = 1_200;
     /// Parts that are written while others are read.
     const MEANWHILE: u32 = 100;
@@ -204,9 +205,10 @@ async fn list(kv: &Kv, bucket: &Bucket, prefix: &'static str) -> Result<Vec<Stri
     }
 }
 
-/// A reader of a large object through a node without a copy waits for a dead member once, not for each piece.
+/// Reading a large object through a node without a copy waits for a dead member once, not for each
+/// piece.
 #[test]
-fn a_dead_member_costs_a_reader_elsewhere_one_wait() {
+fn remote_read_waits_for_a_dead_member_only_once() {
     Sim::new(11).run(async {
         let world = World::start(11, 3).await;
         for node in [4, 5] {

@@ -1,4 +1,5 @@
-//! A conditional write takes effect once and gets a true response, also if it races with another one or its response is lost.
+//! A conditional write takes effect once and gets a correct response, even if it races with another
+//! or its response is lost.
 
 use std::time::Duration;
 

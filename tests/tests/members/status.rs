@@ -1,4 +1,5 @@
-//! The overview behind `cluster status`: from every node and a gateway, with nodes that are silent, full, or run an older build.
+//! The overview behind `cluster status`, as seen from every node and a gateway, with nodes that are
+//! unresponsive, full, or running an older build.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +81,7 @@ fn act_as_older_build(world: &World, nodes: &'static [u64]) {
 }
 
 #[test]
-fn every_node_sees_all_leaders_and_members_also_among_older_builds() {
+fn every_node_sees_all_leaders_and_members_even_with_older_builds() {
     Sim::new(41).run(async {
         let (world, viewers) = start(41).await;
         for older in [&[][..], &[1, 4], &[1, 2, 3, 4, 5]] {

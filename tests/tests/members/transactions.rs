@@ -16,7 +16,8 @@ use crate::world::{World, get};
 /// A large value: several chunks.
 const VALUE: u64 = 4_005;
 
-/// Large values are sent before the transaction. Until it commits, most members that took them have left their groups.
+/// Large values are staged before the transaction. By the time it commits, most members that stored
+/// them have left their groups.
 #[test]
 fn staged_values_are_committed_although_the_members_have_changed() {
     Sim::new(40).run(async {

@@ -1,4 +1,4 @@
-//! Nodes of several builds in one cluster, and proposals that the network delivers twice.
+//! Clusters that mix builds, and proposals that the network delivers twice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use prost::Message;
 
 use crate::world::{VALUES, World, until};
 
-/// Field 2000, a number: no build knows it yet.
+/// Field 2000, a number, which no build knows yet.
 const UNKNOWN_FIELD: [u8; 3] = [0x80, 0x7d, 1];
 
 /// A message as the network carries it.
@@ -64,8 +64,8 @@ impl Carried {
     }
 }
 
-/// A node proposes a write to a leader without room, and its client is told that the write was refused. The network delivers the
-/// proposal once more when there is room again.
+/// A node proposes a write to a leader that is out of space, and its client gets a rejection. The
+/// network delivers the proposal again once space is available.
 async fn refused_write_comes_twice(seed: u64, restart: bool) {
     let world = World::start(seed, 1).await;
     // Two nodes are too few for copies: node 1 keeps all groups.
@@ -120,24 +120,25 @@ async fn refused_write_comes_twice(seed: u64, restart: bool) {
     let found = world.get(2, refused).await.map(|bytes| bytes.len());
     assert!(
         matches!(&found, Err(KvError::Damaged(why)) if why == "it is not there"),
-        "it was refused, and is there all the same: {found:?}"
+        "the rejected write was applied: {found:?}"
     );
     world.put(2, refused).await.unwrap();
 }
 
 #[test]
-fn a_refused_write_is_not_done_later() {
+fn rejected_write_is_not_applied_later() {
     Sim::new(11).run(refused_write_comes_twice(11, false));
 }
 
 #[test]
-fn a_refused_write_is_not_done_after_a_restart() {
+fn rejected_write_is_not_applied_after_a_restart() {
     Sim::new(12).run(refused_write_comes_twice(12, true));
 }
 
-/// Otherwise the node that asks waits for its timeout, each time, for as long as the cluster has two builds.
+/// Otherwise the requester would wait for its timeout every time, for as long as the cluster has
+/// two builds.
 #[test]
-fn a_question_of_a_newer_build_is_answered_at_once() {
+fn unknown_request_from_a_newer_build_fails_immediately() {
     Sim::new(13).run(async {
         let world = World::start(13, 3).await;
         let question = Arc::new(Mutex::new(None::<Carried>));
@@ -169,7 +170,7 @@ fn a_question_of_a_newer_build_is_answered_at_once() {
             content: None,
             ..asked.read()
         };
-        // Field 8, `ask`, with a kind of question that no build knows.
+        // Field 8, `ask`, with a request kind that no build knows.
         let unknown = [&without.encode_to_vec()[..], &[0x42, 3], &UNKNOWN_FIELD].concat();
         world.net.deliver(asked.from, asked.to, unknown.into());
         clock::sleep(Duration::from_millis(100)).await;
@@ -181,8 +182,8 @@ fn a_question_of_a_newer_build_is_answered_at_once() {
     });
 }
 
-/// Puts a value through a node that does not lead, and changes the entry on its way to the leader. Returns what the leader says to the
-/// changed one, and what the client hears in the end.
+/// Puts a value through a follower, and alters the entry on its way to the leader. Returns the
+/// leader's response to the altered entry, and the client's final result.
 async fn put_changed(
     world: &World,
     value: u64,
@@ -249,10 +250,10 @@ fn of_next_version(entry: Entry, _: &[u8]) -> Bytes {
     newer.encode_length_delimited_to_vec().into()
 }
 
-/// A leader of an older build gets an entry of a kind that it does not know. If it proposed what it understood of it, every member
-/// would stop there for ever.
+/// A leader running an older build gets an entry of an unknown kind. If it proposed the part that
+/// it understood, every member would be stuck at that entry forever.
 #[test]
-fn a_leader_refuses_an_entry_that_it_cannot_read() {
+fn leader_rejects_an_entry_that_it_cannot_read() {
     Sim::new(14).run(async {
         let world = World::start(14, 3).await;
         world.fill(1).await;
@@ -261,7 +262,7 @@ fn a_leader_refuses_an_entry_that_it_cannot_read() {
             matches!(&outcome, proposed::Outcome::Refused(why) if why.contains("not known here")),
             "{outcome:?}"
         );
-        // The node sent it again, as it should have been.
+        // The node resent the original entry.
         put.unwrap();
         world.all_is_there(&[1, 2, 3], VALUES.chain([5_001])).await;
     });
@@ -292,10 +293,11 @@ impl World {
     }
 }
 
-/// Nodes are upgraded one by one, and one of them goes back. Nothing is written that the older build cannot read, until the operator
-/// says so. From then on the older build is refused, and told why.
+/// Nodes are upgraded one by one, and one is rolled back. Nothing that the older build cannot read
+/// is written until the operator upgrades the cluster. After that, the older build is rejected with
+/// the reason.
 #[test]
-fn a_cluster_is_upgraded_node_by_node() {
+fn cluster_is_upgraded_node_by_node() {
     Sim::new(15).run(async {
         let world = World::start(15, 3).await;
         world.fill(1).await;

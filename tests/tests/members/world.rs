@@ -1,4 +1,4 @@
-//! The cluster of these tests, and the states that they wait for.
+//! The cluster used by these tests, and the states that they wait for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use minikv_tests::cluster::nodes::Nodes;
 use minikv_tests::cluster::objects::{content, put_bytes};
 use minikv_tests::cluster::trace::Trace;
 
-/// Objects of multiples of five are large, the others small.
+/// Values that are multiples of five have large objects. The others are small.
 pub const VALUES: std::ops::Range<u64> = 4_000..4_012;
-/// For a membership change without faults.
+/// Timeout for a membership change without faults.
 pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// By group.
@@ -65,7 +65,8 @@ impl World {
             .unwrap_or(Err(KvError::Unknown("it died".to_owned())))
     }
 
-    /// Begins an upload through node 1: the first chunk now, the rest when the test says so.
+    /// Starts an upload through node 1. The first chunk is sent now, and the rest when the test
+    /// allows it.
     pub fn slow_upload(&self, value: u64) -> SlowUpload {
         let (kv, scope) = self.nodes.access(1).unwrap();
         let (bucket, key, mut bytes) = (self.bucket.clone(), key_of(value), content(value));
@@ -131,7 +132,7 @@ impl World {
         self.nodes.running(node).unwrap()
     }
 
-    /// Waits until the disks of these nodes hold exactly the bytes that rows name.
+    /// Waits until the disks of these nodes hold exactly the data that rows refer to.
     pub async fn settle(&self, nodes: &[u64]) {
         let mut loose = Vec::new();
         for _ in 0..180 {
@@ -144,10 +145,10 @@ impl World {
             }
             clock::sleep(Duration::from_secs(1)).await;
         }
-        panic!("not at rest: {loose:?}");
+        panic!("storage did not settle: {loose:?}");
     }
 
-    /// Whether exactly these nodes are the members of every group, by their own replicas.
+    /// Whether exactly these nodes are the members of every group, according to their own replicas.
     pub fn all_lie_on(&self, nodes: &[u64]) -> bool {
         let wanted: Vec<(u64, MemberRole)> = nodes
             .iter()
@@ -173,7 +174,7 @@ impl World {
         while !self.all_lie_on(nodes) {
             if clock::now() > deadline {
                 panic!(
-                    "groups do not come to lie on {nodes:?}: {:?}",
+                    "groups did not settle on {nodes:?}: {:?}",
                     self.all_members()
                 );
             }
@@ -232,7 +233,7 @@ impl World {
     }
 }
 
-/// An upload of which a part was sent.
+/// An upload whose body has been partly sent.
 pub struct SlowUpload {
     pub has_begun: Arc<AtomicBool>,
     pub may_end: Arc<AtomicBool>,
