@@ -210,7 +210,7 @@ impl Group {
         let last = self.log.log_state(self.id).last.map_or(0, |at| at.index);
         match self.replica.applied() >= last && !self.log.group_damage(self.id).tail_lost {
             true => MemberStatus::ReadOnly(format!("read-only: {what}")),
-            false => MemberStatus::OutOfService(format!("cannot serve reads or writes: {what}")),
+            false => MemberStatus::OutOfService(format!("neither reads nor writes: {what}")),
         }
     }
 
