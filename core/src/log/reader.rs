@@ -124,7 +124,7 @@ fn verify(bytes: Bytes, place: Place, item: &Item) -> Result<Bytes, ReadError> {
     }
     let payload = bytes.slice(HEADER..);
     if crc32c(&payload) != header.payload_crc {
-        return Err(damaged("checksum mismatch"));
+        return Err(damaged("data checksum mismatch"));
     }
     Ok(payload)
 }

@@ -31,9 +31,9 @@ fn write_later(kv: &Kv, bucket: &Bucket, delay: Duration) {
     });
 }
 
-/// Whoever waits is woken by the write, and not by a timer.
+/// A watcher is woken by the write, not by a timer.
 #[test]
-fn a_watcher_hears_of_a_write_at_once() {
+fn watcher_is_notified_of_a_write_immediately() {
     run(1, async {
         let node = start(&disk(1)).await;
         let (kv, bucket) = (node.kv(), make_bucket(&node.kv(), "b").await);
@@ -41,7 +41,7 @@ fn a_watcher_hears_of_a_write_at_once() {
         assert_eq!(kv.feed_now().await.unwrap(), token);
         let mut changed = kv.changed();
         while page(&kv, &token).await.changes.is_empty() {
-            // The first time it returns at once: nobody has looked before.
+            // The first call returns immediately, because nothing has been observed yet.
             let waits = clock::timeout(Duration::from_secs(1), changed.wait()).await;
             if waits.is_err() {
                 write_later(&kv, &bucket, Duration::from_millis(500));
@@ -59,9 +59,9 @@ fn a_watcher_hears_of_a_write_at_once() {
     });
 }
 
-/// A token is good in the next life of the node.
+/// A token stays valid after the node restarts.
 #[test]
-fn a_token_outlives_a_crash() {
+fn feed_token_survives_a_crash() {
     run(2, async {
         let mut disk = disk(2);
         let mut token = None;
@@ -98,7 +98,7 @@ fn a_token_outlives_a_crash() {
 }
 
 #[test]
-fn a_token_of_another_store_is_too_old() {
+fn feed_token_from_another_store_is_too_old() {
     run(3, async {
         let busy = start(&disk(3)).await;
         let kv = busy.kv();

@@ -113,7 +113,7 @@ impl Nodes {
         group.raft().unwrap()
     }
 
-    /// Has a node lead a group.
+    /// Makes a node the leader of a group.
     pub(super) async fn lead(&self, group: GroupId, node: u64) {
         while !self.raft(node, group).status().leads {
             let hosts = self.running.iter();
@@ -128,7 +128,7 @@ impl Nodes {
         }
     }
 
-    /// Keys of a bucket that lie in this group.
+    /// Keys of a bucket that belong to this group.
     fn keys(&self, bucket: &Bucket, group: GroupId) -> impl Iterator<Item = String> {
         let map = self.node(1).router.map();
         let bucket = bucket.id;
@@ -137,8 +137,9 @@ impl Nodes {
     }
 }
 
-/// Clients of both nodes write to the group that the other node leads, several times more than fits into the window of a node.
-/// A node that kept its own window full of writes for the other one would have no room for the writes that come from there.
+/// Clients of each node write to the group that the other node leads, several times more than fits
+/// in a node's window. If a node filled its window with writes for the other node, it would have no
+/// capacity for the writes that come from there.
 #[test]
 fn two_full_nodes_do_not_block_each_other() {
     run(1, async {
@@ -168,8 +169,9 @@ fn two_full_nodes_do_not_block_each_other() {
     });
 }
 
-/// Hard disks, or three nodes on one: all fsyncs take this long, from the first start on, while clients write and read through every
-/// node. Leaders stay, writes go on, and reads do not wait for the writes of others.
+/// Simulates hard disks, or three nodes on one disk: every fsync takes this long, from the first
+/// startup on, while clients write and read through every node. Leaders are stable, writes
+/// continue, and reads do not wait for other clients' writes.
 fn slow_disks(seed: u64, fsync: Duration) {
     run(seed, async move {
         let slow = |disk: &SimDisk| {
@@ -221,29 +223,30 @@ fn slow_disks(seed: u64, fsync: Duration) {
             let took = reader.await.unwrap();
             let (median, slowest) = (took[took.len() / 2], took[took.len() - 1]);
             assert!(median < Duration::from_millis(5), "{median:?} for a read");
-            // Only a member whose own copy lacks a write of that moment waits for its disk.
+            // Only a replica that is missing a concurrent write waits for its disk.
             assert!(slowest < fsync * 6, "{slowest:?} for a read");
         }
-        assert_eq!(terms(), before, "somebody was elected");
+        assert_eq!(terms(), before, "an election took place");
     });
 }
 
 #[test]
-fn fsyncs_of_50_ms_elect_nobody() {
+fn fsyncs_of_50_ms_cause_no_election() {
     slow_disks(11, Duration::from_millis(50));
 }
 
 #[test]
-fn fsyncs_of_200_ms_elect_nobody() {
+fn fsyncs_of_200_ms_cause_no_election() {
     slow_disks(12, Duration::from_millis(200));
 }
 
 #[test]
-fn fsyncs_of_500_ms_elect_nobody() {
+fn fsyncs_of_500_ms_cause_no_election() {
     slow_disks(13, Duration::from_millis(500));
 }
 
-/// How long some uploads take through nodes 1 and 2, if the disk of node 3 writes so many bytes a second.
+/// The duration of some uploads through nodes 1 and 2, when node 3's disk writes `third` bytes per
+/// second.
 fn upload(seed: u64, third: u32) -> Duration {
     run(seed, async move {
         let usual = 20 << 20;
@@ -262,12 +265,12 @@ fn upload(seed: u64, third: u32) -> Duration {
             });
             futures::future::try_join_all(uploads.collect::<Vec<_>>())
         };
-        // The first uploads wait a moment for every member, to see whether it keeps up.
+        // The first uploads briefly wait for every replica, to see whether it keeps up.
         upload(1).await.unwrap();
         let began = clock::now();
         upload(10).await.unwrap();
         let took = began.elapsed();
-        // The third member gets its copies later.
+        // The third replica gets its copies later.
         let lacks = || {
             let groups = [1, 2].map(|group| nodes.node(3).router.groups.get(GroupId(group)));
             let mut views = groups
@@ -284,9 +287,9 @@ fn upload(seed: u64, third: u32) -> Duration {
     })
 }
 
-/// An operator who reads that nothing is missing takes another node away.
+/// An operator who sees that nothing is missing may take another node offline.
 #[test]
-fn a_node_that_cannot_read_its_rows_does_not_call_every_copy_complete() {
+fn node_with_unreadable_rows_does_not_report_copies_as_complete() {
     run(31, async {
         let nodes = Nodes::start(31, 1, |_| {}, |_| {}).await;
         let missing = || nodes.node(1).missing_copies().remove(&1).unwrap();
@@ -304,9 +307,10 @@ fn a_node_that_cannot_read_its_rows_does_not_call_every_copy_complete() {
     });
 }
 
-/// One member's disk takes a tenth of what the others take. Uploads go at the pace of those two.
+/// One replica's disk is ten times slower than the others. Uploads run at the speed of the other
+/// two.
 #[test]
-fn a_slow_third_disk_does_not_set_the_pace_of_uploads() {
+fn slow_third_disk_does_not_limit_upload_speed() {
     let (equal, slow) = (upload(21, 20 << 20), upload(21, 2 << 20));
     println!("{equal:?} with three equal disks, {slow:?} with a slow one");
     assert!(slow < equal * 5 / 4, "{slow:?} instead of {equal:?}");

@@ -1,13 +1,17 @@
-//! The file `complete`: the groups whose copies lacked nothing at a clean shutdown. The next start does not search their rows.
+//! The `complete` file: the groups whose copies were complete at a clean shutdown. The next startup
+//! skips the search of their rows.
 //!
 //! Always true:
-//! * the file counts only for the boot directly after the one that wrote it. So a crash, or a run of an older build, invalidates it;
-//! * it does not count if the start finds damage in the log, or fewer items in the table of places than there were;
+//! * the file is valid only for the boot directly after the one that wrote it, so a crash or a run
+//!   of an older build invalidates it;
+//! * it is ignored if startup finds damage in the log, or fewer items in the location index than
+//!   before;
 //! * if the file is missing or unreadable, every copy is searched.
 //!
-//! Chunks that are on the replicated list of missing copies do not make a copy incomplete here: they are fetched because of that list.
+//! Chunks on the replicated missing-copies list do not make a copy incomplete here, because that
+//! list already causes them to be fetched.
 //!
-//! Elsewhere: the search (`repair::search`), what a finished one proves (`store::search`).
+//! Elsewhere: the search (`repair::search`), the meaning of a finished search (`store::search`).
 
 use std::io;
 use std::path::Path;
@@ -31,7 +35,7 @@ struct CompleteCopies {
     boot: u64,
     #[prost(uint32, repeated, tag = "2")]
     groups: Vec<u32>,
-    /// Items in the table of places.
+    /// The number of items in the location index.
     #[prost(uint64, tag = "3")]
     items: u64,
 }

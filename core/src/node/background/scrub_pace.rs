@@ -1,8 +1,9 @@
-//! How fast the scrubber reads. Pure.
+//! Rate limiting for the scrubber. Pure.
 //!
-//! A pass is spread evenly over 90 % of its period. A store that grew meanwhile is read faster, and still in time. A pass that is
-//! late catches up at a limited rate, so that requests keep their share of the disk. The limit follows the rate that the period
-//! requires, so it never makes a pass late by itself.
+//! A pass is spread evenly over 90% of its period. If the store grows during a pass, it is read
+//! faster and still finishes on time. A late pass catches up at a limited rate, so that requests
+//! keep their share of the disk. The limit scales with the rate that the period requires, so it
+//! never makes a pass late by itself.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ const BUSY_SHARE: f64 = 0.9;
 const CATCH_UP_FACTOR: f64 = 4.0;
 /// A late pass may always read this fast.
 const MIN_CATCH_UP_RATE: f64 = (32 << 20) as f64;
-/// Longest wait at a time, because clocks jump and stores grow.
+/// The longest single wait, because clocks jump and stores grow.
 const MAX_WAIT: Duration = Duration::from_secs(3600);
 
 /// The wait after a step of `step` bytes, when the pass has read `done` of about `total` bytes in `elapsed`.
@@ -53,16 +54,16 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_takes_nearly_its_period_however_much_there_is() {
+    fn pass_takes_nearly_its_period_regardless_of_size() {
         for gib in [1, 100] {
             let took = pass(14 * DAY, gib << 30);
             assert!(took > 12 * DAY && took <= 13 * DAY, "{took:?}");
         }
     }
 
-    /// 200 TiB in 14 days are 173 MiB/s.
+    /// 200 TiB in 14 days is 173 MiB/s.
     #[test]
-    fn a_large_store_is_scrubbed_within_the_period() {
+    fn large_store_is_scrubbed_within_the_period() {
         let (period, total, step) = (14 * DAY, 200 << 40, 1 << 30);
         let (mut elapsed, mut done) = (Duration::ZERO, 0);
         while done < total {
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_pass_catches_up_at_a_limited_rate() {
+    fn late_pass_catches_up_at_a_limited_rate() {
         let small = wait(14 * DAY, 20 * DAY, 1 << 30, 100 << 30, 32 << 20);
         assert_eq!(small, Duration::from_secs(1));
         let large = wait(14 * DAY, 20 * DAY, 1 << 30, 200 << 40, 1 << 30);
@@ -81,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_that_was_interrupted_catches_up() {
+    fn interrupted_pass_catches_up() {
         let late = wait(14 * DAY, 10 * DAY, 1 << 30, 100 << 30, 1 << 20);
         assert!(late < Duration::from_secs(1), "{late:?}");
         assert_eq!(rest(DAY, 2 * DAY), Duration::ZERO);

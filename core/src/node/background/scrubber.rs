@@ -1,21 +1,24 @@
-//! The scrubber reads everything on this node's disk that may still be needed, again and again, and has damage repaired.
+//! The scrubber repeatedly reads everything on this node's disk that may still be needed, and
+//! triggers repair of any damage.
 //!
 //! ```text
 //!   what it reads                                                    what happens to damage
-//!   rows of each group, then the table of places: both copies        written again from the other copy (`twin_repair`);
+//!   rows of each group, then the location index: both copies         rewritten from the other copy (`twin_repair`);
 //!                                                                    in both copies: a snapshot from a peer (`repair::member`)
 //!   entries of each group's log that are not purged yet              a checkpoint is made, and the log purges them
-//!   every payload and frame that has a place                         fetched from a peer and written again (`repair::copies`)
+//!   every payload and frame that has a location                      fetched from a peer and rewritten (`repair::copies`)
 //! ```
-//! Without it, copies that nobody reads would be damaged one after the other, and the loss noticed with the last one. One pass takes
-//! `Limits::scrub_every`.
+//! Without it, copies that are never read would decay one by one, and the loss would be noticed
+//! only with the last copy. One pass takes `Limits::scrub_every`.
 //!
 //! Always true:
-//! * the scrubber only reads, and passes on what it found. It reads the device, bypassing the page cache;
-//! * its progress is on the disk (file `scrub`, in two copies), so that a node that restarts every day finishes a pass, too;
+//! * the scrubber only reads and reports. It reads from the device, bypassing the page cache;
+//! * its progress is stored on disk (the `scrub` file, in two copies), so that even a node that
+//!   restarts daily finishes a pass;
 //! * it reads about `STEP_BYTES` at a time, and no faster than `scrub_pace` allows.
 //!
-//! Elsewhere: every start reads the small files (`identity`, `boot`, `boots`) and repairs them from their twins.
+//! Elsewhere: every startup reads the small files (`identity`, `boot`, `boots`) and repairs them
+//! from their mirror copies.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -45,45 +48,46 @@ use crate::store::ReadItemError;
 use crate::types::KvError;
 
 const STEP_BYTES: u64 = 1 << 20;
-/// Items whose places are looked up together.
+/// Items per lookup in the location index.
 const ITEMS_PER_PAGE: usize = 64;
 /// Progress is saved after a minute, or after this share of a longer period.
 const MIN_SAVE_INTERVAL: Duration = Duration::from_secs(60);
 const SAVES_PER_PERIOD: u32 = 200;
-/// After something that cannot be read for now.
+/// Delay after a read that fails temporarily.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Damaged things that a pass names.
+/// Maximum number of damaged items that a pass lists.
 const MAX_NAMED: usize = 10_000;
 
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvSB";
 
-/// What the scrubber did since the start.
+/// Scrubber statistics since startup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ScrubCounts {
-    /// Bytes read; both copies of a run count.
+    /// Bytes read, counting both copies of an SSTable.
     pub bytes: u64,
     /// Finished passes.
     pub passes: u64,
     /// Damaged files, entries and items that it found.
     pub found: u64,
-    /// Payloads and frames that were repaired from another member, whoever found the damage.
+    /// Payloads and frames that were repaired from another replica, regardless of how the damage
+    /// was found.
     pub repaired: u64,
     /// When the last pass ended, by the wall clock; 0: none ended.
     pub last_pass_ms: u64,
 }
 
-/// Something damaged that a pass has met.
+/// A damaged file, entry or item found by a pass.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Damaged {
-    /// A file of a group's rows, or of the table of places (`None`).
+    /// A file of a group's rows, or of the location index (`None`).
     File(Option<GroupId>, String),
     /// An entry of a group's log.
     Entry(GroupId, u64),
     Item(Item),
 }
 
-/// How far a pass is. Also the body of the file `scrub`.
+/// The progress of a pass. Also the body of the `scrub` file.
 #[derive(Clone, PartialEq, Message)]
 struct Progress {
     /// When the pass began, by the wall clock.
@@ -92,26 +96,27 @@ struct Progress {
     /// Bytes read.
     #[prost(uint64, tag = "2")]
     done: u64,
-    /// Counts the parts: rows of each group, the table of places, entries of each group, items.
+    /// The current part. The parts are: each group's rows, the location index, each group's
+    /// entries, items.
     #[prost(uint32, tag = "3")]
     part: u32,
     /// The next entry.
     #[prost(uint64, tag = "4")]
     entry: u64,
-    /// The last item, as the table of places names it.
+    /// The last item, as its key in the location index.
     #[prost(bytes = "vec", tag = "5")]
     item: Vec<u8>,
     /// When the last pass ended, by the wall clock.
     #[prost(uint64, tag = "6")]
     last_pass_ms: u64,
-    /// The number of groups by which `part` counts. 0: those that are here.
+    /// The group count that `part` is based on. 0: the current count.
     #[prost(uint32, tag = "7")]
     groups: u32,
 }
 
 impl Progress {
-    /// Parts are counted by the number of groups. When one came or left, the pass goes back to the first part of the same kind: some is
-    /// read twice, and nothing is left out.
+    /// Part numbers depend on the number of groups. When a group is added or removed, the pass goes
+    /// back to the first part of the same kind, so some data is read twice and none is skipped.
     fn follow_groups(&mut self, count: u32) {
         let before = match self.groups {
             0 => count,
@@ -136,16 +141,16 @@ impl Progress {
 
 struct Pass {
     progress: Progress,
-    /// When this process continued the pass, and how old the pass was then.
+    /// When this process resumed the pass, and the pass's age at that time.
     continued: (Instant, Duration),
-    /// Not saved: a store has few runs, and they change.
+    /// Not saved: a store has few SSTables, and they change.
     run: ScrubPosition,
     saved: Instant,
-    /// Bytes in all, about.
+    /// The approximate total in bytes.
     total: u64,
     steps: u64,
     found: u64,
-    /// What was found, with the reason; at most `MAX_NAMED`.
+    /// The damage found, with reasons; at most `MAX_NAMED`.
     damaged: BTreeMap<Damaged, String>,
     /// Everything was read. The next pass begins when the period is over.
     is_over: bool,
@@ -162,7 +167,8 @@ fn file_in(dir: &Path) -> TwinFile {
     TwinFile::new(dir, "scrub", MAGIC)
 }
 
-/// The progress of the last run. `None`, also if it cannot be read: a new pass begins.
+/// The progress saved by the previous run. `None` if it is absent or unreadable, which starts a new
+/// pass.
 fn saved_progress(disk: &dyn Disk, dir: &Path) -> Option<Progress> {
     let Ok(Found::Intact { bodies, .. }) = file_in(dir).read(disk) else {
         return None;
@@ -178,7 +184,7 @@ impl Pass {
         let (now, wall) = (clock::now(), clock::wall_ms());
         let mut progress = saved.unwrap_or_default();
         let age = Duration::from_millis(wall.saturating_sub(progress.began_ms));
-        // A pass from the future began before the wall clock was set back.
+        // A start time in the future means that the wall clock was set back.
         if progress.began_ms == 0 || progress.began_ms > wall || age > 2 * period {
             progress.began_ms = wall;
         }
@@ -217,8 +223,9 @@ impl Node {
         }
     }
 
-    /// Reads everything once, and names what is damaged. Repairs of it have begun when this returns. It rests as long as it reads,
-    /// so that requests get the disk at least half of the time. `progress` hears the bytes that were read, and of about how many.
+    /// Reads everything once and lists the damage. Repairs have started by the time this returns.
+    /// It sleeps as long as it reads, so that requests get the disk at least half of the time.
+    /// `progress` receives the bytes read and the approximate total.
     pub(crate) async fn scrub_now(
         &self,
         progress: impl Fn(u64, u64),
@@ -294,11 +301,11 @@ impl Node {
         let write = async move { file.write(&*disk, FORMAT, &body).await };
         let written = task::spawn_thread("scrub", write).await;
         if let Err(error) = written.map_err(io::Error::other).flatten() {
-            tracing::debug!(%error, "the scrubber's progress was not saved");
+            tracing::debug!(%error, "failed to save scrub progress");
         }
     }
 
-    /// Bytes that one pass reads, about.
+    /// The approximate number of bytes that one pass reads.
     fn scrub_total(&self) -> u64 {
         let metrics = self.metrics();
         let runs = self.router.groups.all();
@@ -313,13 +320,13 @@ impl Node {
         if pass.found == 0 && !lost && self.router.groups.all().all(whole) {
             self.store.note_all_intact();
         }
-        // Contents that rows name and that never got a place here were met by none of the reads.
+        // Referenced data that never got a location on this node was not covered by any read.
         let groups = self.router.groups.data();
         groups.for_each(|group| group.replica.repair_queue.push_everything());
         let mut counts = self.scrubber.counts.lock();
         counts.passes += 1;
         counts.last_pass_ms = clock::wall_ms();
-        tracing::info!(found = pass.found, "a pass of the scrubber has ended");
+        tracing::info!(found = pass.found, "scrub pass finished");
     }
 
     fn count_damage(&self, pass: &mut Pass, count: u64) {
@@ -358,7 +365,7 @@ impl Node {
         Ok(Some(read))
     }
 
-    /// Reads rows of a group, or of the table of places (`None`). Returns `None` at their end.
+    /// Reads rows of a group, or of the location index (`None`). Returns `None` at the end.
     async fn scrub_rows(&self, pass: &mut Pass, group: Option<GroupId>) -> Option<u64> {
         let engine = group
             .and_then(|group| self.router.groups.get(group).ok())
@@ -405,14 +412,14 @@ impl Node {
         pass.progress.entry = next;
         if let Some(worst) = seen.damaged.last() {
             let damaged = &seen.damaged;
-            tracing::error!(%group, ?damaged, "entries of the log are damaged");
+            tracing::error!(%group, ?damaged, "log entries are damaged");
             self.count_damage(pass, damaged.len() as u64);
             for index in damaged {
-                pass.name(Damaged::Entry(group, *index), "its bytes do not verify");
+                pass.name(Damaged::Entry(group, *index), "checksum mismatch");
             }
             let group = self.router.groups.get(group)?;
             if let Err(error) = checkpoint::purge_damaged(&group, *worst).await {
-                tracing::warn!(group = %group.id, %error, "the log keeps them for now");
+                tracing::warn!(group = %group.id, %error, "failed to purge the damaged entries; they stay in the log for now");
             }
         }
         Ok(Some(seen.bytes))
@@ -426,7 +433,7 @@ impl Node {
                 .ok(),
         };
         let items = match self.store.places.items(after.as_ref(), ITEMS_PER_PAGE) {
-            // Nobody can read these items. The damaged run is in the list of damage.
+            // These items are unreadable. The damaged SSTable is already on the damage list.
             Err(EngineError::Damaged { .. }) => return Ok(None),
             items => items.map_err(unreadable)?,
         };
@@ -465,7 +472,7 @@ impl Node {
                 }
                 0
             }
-            // The item was dropped or moved meanwhile, or the node stops.
+            // The item was dropped or moved concurrently, or the node is stopping.
             Err(_) => 0,
         }
     }
@@ -488,7 +495,7 @@ mod tests {
 
     /// The bytes of docs/formats/data-dir.md: a pass continues after an upgrade.
     #[test]
-    fn progress_of_the_first_version_is_written_and_read_byte_for_byte() {
+    fn version_1_progress_is_written_and_read_byte_for_byte() {
         let progress = Progress {
             began_ms: 1_793_491_200_000,
             done: 5 << 30,
@@ -505,10 +512,10 @@ mod tests {
         assert_eq!(Progress::decode(body.bytes).unwrap(), progress);
     }
 
-    /// A group leaves the node while the scrubber reads. What it had not read yet is still read in this pass.
+    /// A group leaves the node during a pass. Everything not yet read is still read in that pass.
     #[test]
-    fn a_group_that_leaves_takes_nothing_else_out_of_the_pass() {
-        // Of 3 groups: rows 0 to 2, the table of places 3, entries 4 to 6, items 7, the end 8.
+    fn removing_a_group_skips_nothing_else_in_the_pass() {
+        // With 3 groups: rows 0 to 2, location index 3, entries 4 to 6, items 7, end 8.
         let after = |part| {
             let mut progress = Progress {
                 part,
@@ -518,7 +525,7 @@ mod tests {
             progress.follow_groups(2);
             (progress.part, progress.groups)
         };
-        // Of 2 groups: rows 0 and 1, the table 2, entries 3 and 4, items 5, the end 6.
+        // With 2 groups: rows 0 and 1, location index 2, entries 3 and 4, items 5, end 6.
         let expected = [0, 0, 0, 2, 3, 3, 3, 5, 6];
         for (part, expected) in (0..).zip(expected) {
             assert_eq!(after(part), (expected, 2), "part {part}");

@@ -1,12 +1,13 @@
-//! Repairs what a lost log segment held, and decides when the loss is over.
+//! Repairs the contents of a lost log segment, and decides when the loss is resolved.
 //!
 //! ```text
 //!   a pass through the location index ──> a batch of lost items ──> the repair queues (`repair::copies`) ──> the next batch
 //! ```
 //! Always true:
 //! * one pass serves all lost segments, and holds one batch in memory;
-//! * items that no member has delay the others only for `STALL_TIMEOUT` per batch;
-//! * a segment stops being reported only when no item in its lost part is left, or the file is back.
+//! * items that no replica has delay the others by at most `STALL_TIMEOUT` per batch;
+//! * a segment stops being reported only when no item remains in its lost part, or the file is
+//!   restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,15 +21,15 @@ use crate::node::Node;
 use crate::store::{UncheckedItems, log_failed};
 use crate::types::KvError;
 
-/// Between two rounds.
+/// The time between rounds.
 pub(super) const INTERVAL: Duration = Duration::from_secs(2);
 /// Items that are in the repair queues at a time. A queue holds twice as many.
 const BATCH: usize = 2048;
-/// A batch of which nothing is repaired for this long is left to the next pass.
+/// A batch that makes no progress for this long is left to the next pass.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// Between two passes for the same losses, besides the duration of the last one.
+/// The pause between passes for the same losses, in addition to the duration of the last pass.
 const REST: Duration = Duration::from_secs(60);
-const NOT_NEEDED: &str = "everything that it held was repaired or deleted";
+const NOT_NEEDED: &str = "all of its contents were repaired or deleted";
 
 type SegmentId = (Stream, u32);
 type Faults = BTreeMap<SegmentId, SegmentFault>;
@@ -75,7 +76,7 @@ impl Pass {
         (self.rest_until).is_some_and(|until| clock::now() >= until || faults.iter().any(is_new))
     }
 
-    /// Whether it has shown that no item is left that this fault affects.
+    /// Whether it has shown that this fault affects no remaining item.
     fn has_cleared(&self, id: SegmentId, fault: &SegmentFault) -> bool {
         self.rest_until.is_some()
             && self.faults.get(&id) == Some(fault)
@@ -95,7 +96,8 @@ impl Node {
         let fault_of =
             |(id, _): &(SegmentId, bool)| Some((*id, self.log.segment_fault(id.0, id.1)?.fault));
         let mut faults: Faults = reported.iter().filter_map(fault_of).collect();
-        // Without peers nothing can be fetched. A pass then only tells whether a truncation has cut off anything.
+        // Without peers, nothing can be fetched. A pass then only determines whether a truncation
+        // lost any data.
         faults.retain(|_, fault| {
             self.transport.is_some() || matches!(fault, SegmentFault::Truncated { .. })
         });
@@ -143,7 +145,8 @@ impl Node {
         Ok(())
     }
 
-    /// After a crash the index may still name an item that no row needs and no other member has. It would keep the loss reported.
+    /// After a crash, the index may still list an item that no row needs and no other replica has.
+    /// That would keep the loss reported.
     fn forget_if_unreferenced(&self, items: &[(Item, Place)]) {
         let mut unchecked = UncheckedItems::default();
         for (item, _) in items {
@@ -197,8 +200,8 @@ impl Node {
         Ok(())
     }
 
-    /// Whether every group runs, and a search since the start has found everything that its rows name. Without peers there is no
-    /// such search.
+    /// Whether every group is running, and a search since startup has found everything that its
+    /// rows reference. Without peers, no such search runs.
     fn has_complete_copies(&self) -> bool {
         let is_serving = |status| matches!(status, MemberStatus::Serving { .. });
         let groups = &self.router.groups;

@@ -1,13 +1,15 @@
-//! Repairs runs, manifests and the table of places from their second copies (twins).
+//! Repairs SSTables, manifests and the location index from their mirror copies (twins).
 //!
-//! A single voter has no peer to ask, so it keeps each of these files twice. A read that meets a damaged copy is answered from the
-//! other one, and notes the damage. A little later the damaged file is written again from its twin, so that the next flipped bit
-//! finds two intact copies.
+//! A single voter has no peer to repair from, so it keeps two copies of each of these files. A read
+//! that hits a damaged copy is served from the other one and records the damage. Shortly afterward,
+//! the damaged file is rewritten from its mirror copy, so that both copies are intact before the
+//! next bit flip.
 //!
 //! Always true:
 //! * an undamaged node does nothing here;
-//! * what is damaged in both copies stays in the list of damage. As long as rows of a group are there, the group gives nothing up
-//!   (`Group::has_unreadable_rows`): the rows that cannot be read may name bytes that look like garbage.
+//! * damage to both copies stays on the damage list. While a group's rows are listed there, the
+//!   group frees nothing (`Group::has_unreadable_rows`), because the unreadable rows may reference
+//!   data that looks like garbage.
 
 use crate::engine::damage::DamagedFile;
 use crate::engine::unreadable;

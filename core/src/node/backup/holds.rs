@@ -1,9 +1,13 @@
-//! What this node holds for backups: the rows of groups at one moment, and where their bytes lay then.
+//! State that this node holds for backups: the rows of groups at one point in time, and the
+//! locations of their data at that time.
 //!
 //! Always true:
-//! * nothing of it is on the disk or in a group's state. A crash ends the backup and leaves nothing behind;
-//! * no segment is deleted while anything is held (`background::compaction`), so bytes that are dropped meanwhile stay readable;
-//! * commands wait for `MAX_PAUSE` at most, and a backup that nobody asks for ends after `HOLD_FOR`, whoever dies.
+//! * none of it is stored on disk or in a group's state. A crash ends the backup and leaves nothing
+//!   behind;
+//! * no segment is deleted while anything is held (`background::compaction`), so data that is
+//!   dropped in the meantime stays readable;
+//! * whichever process dies, commands wait at most `MAX_PAUSE`, and an idle backup ends after
+//!   `HOLD_FOR`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -29,17 +33,17 @@ use crate::state::entry::crc64;
 use crate::store::ReadItemError;
 use crate::types::KvError;
 
-/// Shorter than a command waits for its leader.
+/// Shorter than the time that a command waits for its leader.
 pub(super) const MAX_PAUSE: Duration = Duration::from_secs(3);
 pub(super) const HOLD_FOR: Duration = Duration::from_secs(300);
-/// For a member to show that it is not behind.
+/// Timeout for a replica to show that it is up to date.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
-/// With one more, the backup ends that was not asked for the longest time.
+/// Beyond this many backups, the least recently used one is ended.
 const MAX_HELD: usize = 4;
-/// An answer ends with the row or item that reaches this length.
+/// A response ends with the row or item that reaches this length.
 const ANSWER_BYTES: usize = 1 << 20;
 
-/// By the id of the backup.
+/// Keyed by backup ID.
 #[derive(Default)]
 pub(crate) struct Holds(Mutex<BTreeMap<u64, Hold>>);
 
@@ -70,7 +74,7 @@ impl Holds {
         self.0.lock().clear();
     }
 
-    /// Delays commands, unless this backup has done so before.
+    /// Pauses commands, unless this backup has already done so.
     fn begin(self: &Arc<Self>, id: u64, pause: Pause) {
         let mut holds = self.0.lock();
         if holds.contains_key(&id) {
@@ -98,7 +102,7 @@ impl Holds {
         hold.held.clone()
     }
 
-    /// Ends the pause, and the backup if its time is over. `None`: it has ended.
+    /// Ends the pause, and the backup too if it has expired. `None`: the backup has ended.
     fn time_left(&self, id: u64) -> Option<Duration> {
         let mut holds = self.0.lock();
         let hold = holds.get_mut(&id)?;
@@ -122,12 +126,12 @@ async fn end_in_time(holds: Weak<Holds>, id: u64) {
 
 fn ended(host: &GroupHost) -> KvError {
     KvError::Unavailable(format!(
-        "node {} does not hold this backup any more: it was restarted, its disk is full, or nobody asked for five minutes",
+        "node {} does not hold this backup any more: the node restarted, its disk is full, or the backup was idle for five minutes",
         host.identity.node.0
     ))
 }
 
-/// Answers the node that a backup goes through, which may be this one.
+/// Handles a request from the node that coordinates a backup, which may be this one.
 pub(crate) async fn answer(host: &GroupHost, asked: wire::Ask) -> Result<Answer, KvError> {
     let mut answer = Answer::default();
     match asked.what {
@@ -141,7 +145,8 @@ pub(crate) async fn answer(host: &GroupHost, asked: wire::Ask) -> Result<Answer,
                 return task::blocking(move || rows(&held, &read)).await;
             }
             answer.items = items(host, &held, read.items).await?;
-            // If it has ended meanwhile, what was not found may have been compacted away.
+            // If the backup ended in the meantime, missing items may have been removed by
+            // compaction.
             host.holds.keep(asked.id).ok_or_else(|| ended(host))?;
         }
         None => return Err(KvError::Unavailable("not known here".to_owned())),
@@ -159,7 +164,7 @@ async fn survey(host: &GroupHost) -> Vec<GroupAt> {
     join_all(found).await.into_iter().flatten().collect()
 }
 
-/// The rows with everything that was acknowledged before this call, and how far they are.
+/// A view that includes everything acknowledged before this call, and its log position.
 async fn now(group: &Group) -> Result<(GroupAt, Box<dyn View>), KvError> {
     group.read().await?;
     let engine = &group.replica.engine;
@@ -187,7 +192,8 @@ async fn hold(host: &GroupHost, id: u64, wanted: wire::Hold) -> Result<Vec<Group
     let members = host.router.groups.all();
     let members = members.filter(|group| wanted.groups.contains(&u32::from(group.id.0)));
     let groups = try_join_all(members.map(|group| async move { now(&group).await })).await?;
-    // Places are taken under this lock: compaction sees the hold, or has emptied its segment before.
+    // Locations are captured under this lock, so compaction either sees the hold or has already
+    // emptied its segment.
     let mut holds = host.holds.0.lock();
     let hold = holds.get_mut(&id).ok_or_else(|| ended(host))?;
     let is_same = |held: &Arc<Held>| held.marks().eq(groups.iter().map(|(at, _)| at));
@@ -204,7 +210,7 @@ async fn hold(host: &GroupHost, id: u64, wanted: wire::Hold) -> Result<Vec<Group
 
 fn rows(held: &Held, read: &wire::Read) -> Result<Answer, KvError> {
     let found = held.groups.iter().find(|(at, _)| at.group == read.group);
-    let not_held = || KvError::Unavailable(format!("group {} is not held here", read.group));
+    let not_held = || KvError::Unavailable(format!("group {} is not held for this backup on this node", read.group));
     let (_, view) = found.ok_or_else(not_held)?;
     let (mut answer, mut bytes) = (Answer::default(), 0);
     for found in view.scan(&read.from, &read.to) {
@@ -241,7 +247,8 @@ pub(super) fn item_named(name: &[u8]) -> Result<Item, EngineError> {
     PlaceKey::read(name)?.item()
 }
 
-/// From where it lay at the moment; if that fails, from where it lies now, or from another member. `None`: no copy is intact.
+/// Reads an item from its location at backup time, falling back to its current location and then to
+/// another replica. `None`: no copy is intact.
 async fn item(host: &GroupHost, held: &Held, item: Item) -> Result<Option<Bytes>, KvError> {
     let store = &host.storage.store;
     if let Ok(Some(place)) = held.places.get(&item)
@@ -259,7 +266,7 @@ async fn item(host: &GroupHost, held: &Held, item: Item) -> Result<Option<Bytes>
         Ok(bytes) => Ok(Some(bytes)),
         Err(NotFetched::NobodyHasThem) => Ok(None),
         Err(NotFetched::NotAnswered) => Err(KvError::Unavailable(format!(
-            "{item} is not here, and a node that may have it does not answer"
+            "{item} is not on this node, and a node that may have it is not responding"
         ))),
     }
 }

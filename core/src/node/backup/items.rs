@@ -1,4 +1,4 @@
-//! Which rows a backup has, and which bytes they need. Pure.
+//! Which rows a backup contains, and which data they need. Pure.
 
 use bytes::Bytes;
 use minikv_proto::backup::Row;
@@ -13,12 +13,12 @@ use crate::state::{keys, read};
 use crate::store::items_of;
 use crate::types::content::Content;
 
-/// A payload or a frame that a row names.
+/// A payload or frame that a row references.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Needed {
     pub name: Bytes,
-    /// Name and stamp together always mean the same bytes. The name alone does not: a data directory that was put back from a copy
-    /// gives out its names again.
+    /// Name and stamp together always identify the same data. The name alone does not, because a
+    /// data directory restored from a copy reuses names.
     pub stamp: u64,
 }
 
@@ -33,7 +33,7 @@ pub fn spaces_of(group: GroupId, data_groups: u16) -> Vec<u16> {
         .collect()
 }
 
-/// Bytes of open stages and of the free list are not among them: nobody reads those after a restore.
+/// Excludes data in open stages and on the free list, which is never read after a restore.
 pub fn needed_by(row: &Row) -> Result<Vec<Needed>, EngineError> {
     let mut needed = Vec::new();
     for stored in read::contents_of_row(&row.key, row.row.clone())? {

@@ -1,12 +1,14 @@
-//! Backups: all groups as they were at one moment, read for as long as it takes, and a new store made of them.
+//! Backups: a point-in-time view of all groups that can be read for as long as needed, and
+//! restoring a new store from it.
 //!
 //! ```text
-//!   moment    finds one moment for all groups, and asks the nodes that hold it
-//!   holds     what a node holds for a backup: rows, and the places of their bytes
+//!   moment    finds one point in time for all groups, and queries the nodes that hold it
+//!   holds     state that a node holds for a backup: rows, and the locations of their data
 //!   items     which bytes a row needs
 //!   restore   a new data directory from rows and bytes
 //! ```
-//! Elsewhere: files, and what an earlier backup has already (the command line); why (`docs/decisions/backups.md`).
+//! Elsewhere: backup files and reuse of an earlier backup's data (the CLI); the rationale
+//! (`docs/decisions/backups.md`).
 
 mod holds;
 mod items;

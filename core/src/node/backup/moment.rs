@@ -1,12 +1,14 @@
-//! One moment for all groups.
+//! Finds one consistent point in time across all groups.
 //!
 //! ```text
-//!   who can read which group? ── all nodes delay their commands ── hold the groups ── the same as in the round before? ── commands go on
-//!                                                                        ^─────────────── no ──┘
+//!   find a reader for each group ── all nodes pause their commands ── hold the groups ── same as in the previous round? ── commands resume
+//!                                                                            ^─────────────── no ──┘
 //! ```
-//! Always true: the held rows are those of one moment between two rounds. Each round is a linearizable read, and no group has applied
-//! anything between its two. So a backup is what a power cut of all nodes would have left, and no transaction is half in it. The delay only
-//! makes such a moment come soon: a node that misses it cannot make a backup wrong.
+//! Always true: the held rows are from a single point in time between two rounds. Each round is a
+//! linearizable read, and no group applied anything between its two reads. A backup therefore
+//! matches what a power failure on all nodes would have left, and contains no partial transaction.
+//! The pause only makes such a point occur sooner; a node that misses it cannot make the backup
+//! incorrect.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +32,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Moment {
     pub id: u64,
     pub cluster: u128,
-    /// Whoever restores it must read this version.
+    /// The cluster version that a build must support to restore it.
     pub version: ClusterVersion,
     /// All groups, ascending.
     pub groups: Vec<GroupAt>,
@@ -38,7 +40,7 @@ pub struct Moment {
     pub paused: Duration,
 }
 
-/// The nodes that answer, and the groups that each is to hold.
+/// The responding nodes, and the groups that each should hold.
 type Holders = BTreeMap<NodeId, Vec<u32>>;
 
 impl Node {
@@ -53,7 +55,7 @@ impl Node {
         moment
     }
 
-    /// Rows or bytes of the moment, about a MiB at a time.
+    /// Reads the backup's rows or data, about a MiB at a time.
     pub async fn read_backup(&self, id: u64, read: wire::Read) -> Result<Answer, KvError> {
         self.ask_for_backup(NodeId(read.node), id, What::Read(read))
             .await
@@ -83,7 +85,7 @@ impl Node {
         match left.first() {
             None => Ok(holders),
             Some(group) => Err(KvError::Unavailable(format!(
-                "no node can read group {group} now; `minikv status` says why"
+                "no node can read group {group} now; run `minikv status` for details"
             ))),
         }
     }
@@ -91,7 +93,7 @@ impl Node {
     async fn moment(&self, id: u64, holders: &Holders) -> Result<Moment, KvError> {
         let began = clock::now();
         let found = clock::timeout(MAX_PAUSE, self.two_equal_rounds(id, holders)).await;
-        let busy = "writes did not come to rest; do all nodes run this version of minikv?";
+        let busy = "timed out waiting for writes to pause; check that all nodes run this version of minikv";
         let groups = found.map_err(|_| KvError::Unavailable(busy.to_owned()))??;
         let nodes = holders.keys().copied().collect();
         self.tell(nodes, id, What::Keep(wire::Keep {})).await;
@@ -100,7 +102,7 @@ impl Node {
             let why = "a group has just moved to another node".to_owned();
             return Err(KvError::Unavailable(why));
         }
-        // It only rises, so it is at least that of the moment.
+        // The version only increases, so this is at least the version at backup time.
         let version = self.router.directory()?.query(VersionRow::read).await?;
         Ok(Moment {
             id,
@@ -129,7 +131,7 @@ impl Node {
         }
     }
 
-    /// This one first: what it holds need not cross the network.
+    /// This node comes first, because data that it holds need not cross the network.
     fn all_nodes(&self) -> Vec<NodeId> {
         let this = self.identity.node;
         let others = self.host.peers.iter().flat_map(|peers| peers.nodes());
@@ -137,12 +139,12 @@ impl Node {
         std::iter::once(this).chain(others).collect()
     }
 
-    /// A node that does not hear it ends its pause and its hold by itself.
+    /// A node that misses the message ends its pause and its hold on a timeout.
     async fn tell(&self, nodes: Vec<NodeId>, id: u64, what: What) {
         let told = nodes.into_iter();
         let told = told.map(|node| self.ask_for_backup(node, id, what.clone()));
         for error in join_all(told).await.into_iter().filter_map(Result::err) {
-            tracing::debug!(%error, "a node was not told of a backup");
+            tracing::debug!(%error, "failed to notify a node about a backup");
         }
     }
 
@@ -166,7 +168,7 @@ impl Node {
             let answer = peers.ask(node, GroupId::DIRECTORY, ask::What::Backup(asked), timeout);
             let why = match answer.await {
                 Ok(reply::What::Backup(answer)) => return Ok(answer),
-                Ok(_) => format!("node {} answered another question", node.0),
+                Ok(_) => format!("node {} sent an unexpected response", node.0),
                 Err(error) => error.to_string(),
             };
             Err(KvError::Unavailable(why))

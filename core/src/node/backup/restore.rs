@@ -1,12 +1,13 @@
-//! A new data directory from the rows and bytes of a backup: one node of a new cluster, whatever the backup was taken from.
+//! Builds a new data directory from a backup's rows and data. The result is always a single node of
+//! a new cluster.
 //!
 //! ```text
-//!   lock ─ marker ─ rows and bytes, in any order ─ digests compared ─ checkpoints ─ logs begin behind them ─ identity ─ marker removed
+//!   lock ─ marker ─ rows and bytes, in any order ─ digests compared ─ checkpoints ─ logs start after them ─ identity ─ marker removed
 //! ```
 //! Always true:
-//! * only an empty directory is filled, or one in which a restore was cut short;
-//! * no server starts while the marker is there, and everything is durable before it goes;
-//! * each group has exactly the rows of the backup: their digest is the one that the group had.
+//! * only an empty directory, or one with an interrupted restore, is filled;
+//! * no server starts while the marker exists, and everything is durable before it is removed;
+//! * each group has exactly the backup's rows: their digest matches the group's original digest.
 //!
 //! Elsewhere: which rows change (`state::restored`). All calls may block on a real disk.
 
@@ -38,18 +39,19 @@ use crate::node::{ClusterVersion, NodeOptions, StartError};
 use crate::raft::types::{mark_of_single_voter, vote_in_unused_term};
 use crate::state::restored::NewCluster;
 
-/// This file says that the directory is not whole. The next restore deletes everything beside it, so nobody else may have this name.
+/// Marks the directory as incomplete. The next restore deletes everything next to it, so no other
+/// program may use this name.
 pub(crate) const MARKER: &str = "minikv-restore.unfinished";
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    #[error("{0} is not empty, and nothing is restored over files")]
+    #[error("{0} is not empty; restore into an empty directory")]
     NotEmpty(PathBuf),
     #[error("the backup has cluster version {0}; restore it with a newer minikv")]
     Newer(ClusterVersion),
     #[error("the disk of {dir} is too small: {needed_mib} MiB more are needed")]
     NoRoom { dir: PathBuf, needed_mib: u64 },
-    #[error("the backup does not have the rows that group {0} had")]
+    #[error("the backup's rows for group {0} are incomplete or do not match the original")]
     OtherRows(u32),
     #[error(transparent)]
     Start(#[from] StartError),
@@ -67,7 +69,7 @@ pub struct Restore {
     identity: Identity,
     version: ClusterVersion,
     storage: Storage,
-    /// Keeps the runs few, as in a running node.
+    /// Keeps the number of SSTables low, as on a running node.
     merging: Option<task::JoinHandle<()>>,
     groups: Vec<Filled>,
 }
@@ -75,11 +77,11 @@ pub struct Restore {
 struct Filled {
     group: Arc<Group>,
     at: GroupAt,
-    /// Of the rows so far, as the backup has them.
+    /// The digest of the rows so far, as stored in the backup.
     digest: u128,
 }
 
-/// A locked directory in which everything is this restore's.
+/// A locked directory whose contents all belong to this restore.
 struct Claim {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -130,7 +132,7 @@ impl Claim {
     }
 }
 
-/// With whether each is a directory.
+/// The entries in `dir`, each with whether it is a directory.
 fn files_in(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
     let stays = [LOCK, MARKER, "lost+found"];
     let all = disk.list(dir)?.into_iter();
@@ -192,7 +194,7 @@ impl Restore {
         Ok(())
     }
 
-    /// Fails unless so many bytes fit, and leave the room that a server needs.
+    /// Fails unless `bytes` fit and leave the free space that a server needs.
     pub fn check_room(&self, bytes: u64) -> Result<(), RestoreError> {
         let room = self.storage.log.measure_room()?;
         match (room.soft_mark + bytes).saturating_sub(room.free) {
@@ -219,7 +221,8 @@ impl Restore {
         self.checkpoint_if_due().await
     }
 
-    /// Names and bytes. What is here already is left out: several rows may name it.
+    /// Adds items as (name, data) pairs. Skips items that are already present, because several rows
+    /// may reference the same one.
     pub async fn add_items(&mut self, items: Vec<(Bytes, Bytes)>) -> Result<(), RestoreError> {
         let (log, places) = (&self.storage.log, &self.storage.store.places);
         let mut new = BTreeMap::new();
@@ -246,7 +249,7 @@ impl Restore {
             places.insert(&item, *place)?;
             Ok::<_, RestoreError>(())
         });
-        // Side by side, so that they share their fsyncs.
+        // Run concurrently, so that they share fsyncs.
         futures::future::try_join_all(writes).await?;
         self.checkpoint_if_due().await
     }
@@ -318,7 +321,7 @@ impl Restore {
         if let Some(merging) = self.merging.take()
             && let Err(error) = merging.await
         {
-            tracing::warn!(%error, "merges are left to the server");
+            tracing::warn!(%error, "merging failed; the server will do it after it starts");
         }
     }
 
@@ -326,7 +329,7 @@ impl Restore {
     pub async fn abandon(mut self) {
         self.stop_merging().await;
         if let Err(error) = self.storage.log.close().await {
-            tracing::debug!(%error, "the log of the abandoned restore was not closed in order");
+            tracing::debug!(%error, "the log of the abandoned restore did not close cleanly");
         }
         self.claim.give_back().await;
     }

@@ -102,7 +102,7 @@ async fn count(kv: Kv, bucket: Bucket, pair: [String; 2], acknowledged: Arc<Atom
 
 /// Groups have different leaders, and clients of all nodes write pairs of keys without a pause.
 #[test]
-fn a_backup_of_a_busy_cluster_has_every_transaction_whole() {
+fn backup_of_a_busy_cluster_has_no_partial_transaction() {
     run(3, async {
         let nodes = Nodes::start(3, 3, |_| {}, |_| {}).await;
         let bucket = make_bucket(&nodes.node(1).kv(), "b").await;
@@ -138,7 +138,7 @@ fn a_backup_of_a_busy_cluster_has_every_transaction_whole() {
 }
 
 #[test]
-fn a_backup_is_read_through_a_node_that_does_not_hold_it() {
+fn backup_can_be_read_through_a_node_that_does_not_hold_it() {
     run(4, async {
         let nodes = Nodes::start(4, 3, |_| {}, |_| {}).await;
         let bucket = make_bucket(&nodes.node(1).kv(), "b").await;
@@ -153,7 +153,7 @@ fn a_backup_is_read_through_a_node_that_does_not_hold_it() {
 }
 
 #[test]
-fn what_is_overwritten_during_a_slow_backup_is_in_it_as_it_was() {
+fn slow_backup_keeps_the_old_values_of_overwritten_objects() {
     run(1, async {
         let mut soon = options();
         soon.limits.release_after = Duration::ZERO;
@@ -178,12 +178,12 @@ fn what_is_overwritten_during_a_slow_backup_is_in_it_as_it_was() {
             assert!(read == value(key, 1), "key {key}");
         }
         node.compact_now().await.unwrap();
-        assert!(node.log.segments().len() < segments, "the room is back");
+        assert!(node.log.segments().len() < segments, "the space was reclaimed");
     });
 }
 
 #[test]
-fn a_backup_whose_client_has_died_holds_nothing_for_long() {
+fn backup_hold_expires_after_its_client_dies() {
     run(1, async {
         let (node, bucket) = one_object().await;
         let (round, groups) = (1, vec![1]);
@@ -200,7 +200,7 @@ fn a_backup_whose_client_has_died_holds_nothing_for_long() {
 }
 
 #[test]
-fn a_backup_that_lacks_a_row_is_not_restored() {
+fn backup_with_a_missing_row_is_not_restored() {
     run(1, async {
         let (node, _) = one_object().await;
         let mut backup = read_all(&node, node.begin_backup().await.unwrap()).await;
@@ -213,7 +213,7 @@ fn a_backup_that_lacks_a_row_is_not_restored() {
 }
 
 #[test]
-fn half_a_restore_is_never_served_and_can_be_done_again() {
+fn partial_restore_is_never_served_and_can_be_repeated() {
     run(1, async {
         let (node, bucket) = one_object().await;
         let backup = read_all(&node, node.begin_backup().await.unwrap()).await;

@@ -1,9 +1,9 @@
-//! Where each node of the cluster is reached.
+//! The network address of each node in the cluster.
 //!
-//! Every node tells its address with its boot, and passes on those that it knows. So a node that comes back under another address
-//! is found without a majority.
+//! Every node announces its address with its boot and forwards the addresses that it knows. A node
+//! that returns with a different address can therefore be found without a majority.
 //!
-//! Always true: a node tells one address in a boot, and the address of its newest boot stays.
+//! Always true: a node announces one address per boot, and the address from its latest boot wins.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ const MAX_ADDRESS: usize = 261;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Told {
-    /// 0: by somebody else.
+    /// 0: not announced by the node itself.
     in_boot: u64,
     address: String,
 }
@@ -25,7 +25,7 @@ struct Told {
 pub(crate) struct Addresses(BTreeMap<NodeId, Told>);
 
 impl Addresses {
-    /// Remembers an address if it was told in a newer boot than the known one.
+    /// Records an address if it was announced in a later boot than the known one.
     pub(crate) fn learn(&mut self, node: NodeId, in_boot: u64, address: &str) {
         let is_news = self
             .0
@@ -37,7 +37,8 @@ impl Addresses {
         }
     }
 
-    /// Takes what an operator says, until the node itself tells another address in a later boot.
+    /// Sets an address given by an operator, which holds until the node announces another in a
+    /// later boot.
     pub(crate) fn correct(&mut self, node: NodeId, address: &str) {
         let in_boot = self.0.get(&node).map_or(0, |known| known.in_boot);
         self.0.remove(&node);
@@ -84,7 +85,7 @@ mod tests {
 
     /// Tables of addresses arrive late and in any order.
     #[test]
-    fn the_address_of_a_nodes_newest_boot_stays() {
+    fn address_from_the_latest_boot_wins() {
         let mut all = Addresses::default();
         all.learn(NodeId(1), 0, "seed:9002");
         all.learn(NodeId(1), 7, "new:9002");
@@ -96,7 +97,7 @@ mod tests {
 
     /// All nodes got new addresses at once, and the operator names them.
     #[test]
-    fn an_operator_corrects_an_address_until_the_node_tells_another() {
+    fn operator_address_holds_until_the_node_announces_another() {
         let mut all = Addresses::default();
         all.learn(NodeId(1), 7, "old:9002");
         all.correct(NodeId(1), "by-hand:9002");

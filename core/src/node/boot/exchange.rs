@@ -1,21 +1,23 @@
-//! Asks every peer to confirm this start of the node, and confirms theirs.
+//! Asks every peer to confirm this node's boot, and confirms theirs.
 //!
 //! ```text
-//!   start ── Boot (number, nonce, all known boots) ──> peer: checks it, writes it down, fsyncs ── Booted ──> confirmed
-//!            to every peer, at an interval: no event like "connected" has to be noticed
+//!   start ── Boot (number, nonce, all known boots) ──> peer: checks it, records it, fsyncs ── Booted ──> confirmed
+//!            sent to every peer periodically, so no event such as "connected" has to be detected
 //!
-//!   The peer knows another boot of this node: it names that one, and this node looks whether it was a start of its own disk.
-//!   If so, it asks again and says that. If not, this disk is another one than ran then: the node is excluded
+//!   If the peer knows a different boot of this node, it returns that boot, and this node checks its own boot history.
+//!   If the boot is there, it retries and says so. If not, that boot ran on a different disk, and the node is excluded
 //! ```
 //! Always true:
-//! * a peer's boot is on the disk, in both copies, before it is confirmed. A confirmation is a promise that a power cut must not
-//!   break;
-//! * a node answers from its first moment on: before its groups are open, and before it is confirmed itself. After a power cut of
-//!   all nodes somebody must be first;
-//! * a node that one peer refused takes part in nothing any more, and confirms nobody;
-//! * a node that was given up when the cluster lost its majority is not confirmed, and learns why (`recovered`).
+//! * a peer's boot is on disk, in both copies, before it is confirmed. A confirmation is a promise
+//!   that must survive a power failure;
+//! * a node responds as soon as it starts, before its groups are open and before it is confirmed
+//!   itself. After a power failure on all nodes, one of them has to go first;
+//! * a node that any peer has rejected no longer participates in anything and confirms no other
+//!   node;
+//! * a node that was declared lost when the cluster lost its majority is not confirmed, and is told
+//!   why (`recovered`).
 //!
-//! Elsewhere: the rules (`known`), who calls `may_take_part` (`transport`).
+//! Elsewhere: the rules (`known`), the callers of `may_take_part` (`transport`).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -42,11 +44,11 @@ use crate::replica::peers::{PeerError, Peers};
 
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvBK";
-/// A peer fsyncs four times before it answers.
+/// A peer fsyncs four times before it responds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// After a question that was not answered, or not with a confirmation.
+/// Delay after a request that got no response or no confirmation.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// After a confirmation: the peer may hear of other boots later.
+/// The request is repeated after a confirmation, because the peer may learn of other boots later.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Body of the file `boots`.
@@ -60,33 +62,34 @@ struct BootsRow {
     recovered: Option<peer::Recovered>,
 }
 
-/// Why a boot was not confirmed. The question is repeated.
+/// Why a boot was not confirmed. The request is retried.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ExchangeError {
-    /// This node takes part in nothing: the reason.
+    /// This node is excluded, for the given reason.
     #[error("{0}")]
     Excluded(String),
-    #[error("the boots in the message cannot be read")]
+    #[error("the boot records in the message are malformed")]
     Unreadable,
-    #[error("an older run of the peer answered")]
+    #[error("the response came from an earlier boot of the peer")]
     Outdated,
-    #[error("the peer answered another question")]
+    #[error("the peer sent an unexpected response")]
     OtherAnswer,
-    #[error("the peer was given up")]
+    #[error("the peer was declared lost during cluster recovery")]
     GivenUp,
-    #[error("the cluster has incarnation {0} by now, by another recovery; look at its status")]
+    #[error("another recovery has already advanced the cluster to incarnation {0}; check the cluster's status")]
     LaterIncarnation(u64),
-    #[error("the table of boots was not written: {0}")]
+    #[error("failed to write the boot table: {0}")]
     NotWritten(#[source] io::Error),
     #[error(transparent)]
     Peer(#[from] PeerError),
 }
 
-/// See the file's header.
+/// See the module documentation.
 pub(crate) struct BootExchange {
     node: NodeId,
     own: BootHistory,
-    /// The nodes that this one was founded with, or asked to join: the voters of a group whose log names none yet.
+    /// The nodes that this one was founded with or contacted to join. They act as the voters of a
+    /// group whose log names none yet.
     founders: BTreeSet<NodeId>,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -102,7 +105,7 @@ pub(crate) struct BootExchange {
 #[derive(Default)]
 struct Confirmations {
     by: BTreeSet<NodeId>,
-    /// Groups in which enough voters have confirmed this boot. That stays so for the rest of this run.
+    /// Groups in which enough voters have confirmed this boot. This holds for the rest of the run.
     groups: BTreeSet<GroupId>,
 }
 
@@ -126,7 +129,7 @@ fn boot_from_wire(number: u64, nonce: &[u8]) -> Result<Boot, ExchangeError> {
     })
 }
 
-/// All of them, or none if one cannot be read.
+/// Decodes all rows, or fails if any is malformed.
 fn table_from_wire(rows: &[peer::KnownBoot]) -> Result<KnownBoots, ExchangeError> {
     let one = |row: &peer::KnownBoot| {
         let boot = boot_from_wire(row.number, &row.nonce)?;
@@ -146,7 +149,7 @@ fn file_in(dir: &Path) -> TwinFile {
     TwinFile::new(dir, "boots", MAGIC)
 }
 
-/// Whether this node has ever heard of another one.
+/// Whether this node has ever known another node.
 pub(crate) fn has_peers(disk: &dyn Disk, dir: &Path) -> Result<bool, StartError> {
     let found = file_in(dir).read(disk);
     match found.map_err(StartError::io("read boots", dir))? {
@@ -159,7 +162,7 @@ pub(crate) fn has_peers(disk: &dyn Disk, dir: &Path) -> Result<bool, StartError>
     }
 }
 
-/// Where this node told the others that it is reached. Empty: nowhere.
+/// The address that this node announced to its peers. Empty if it announced none.
 pub(crate) fn told_address(
     disk: &dyn Disk,
     dir: &Path,
@@ -171,7 +174,7 @@ pub(crate) fn told_address(
     };
     let mut known = Addresses::default();
     for body in bodies {
-        // What cannot be read is reported when the directory is opened.
+        // Unreadable data is reported when the directory is opened.
         let row = BootsRow::decode(body.bytes).unwrap_or_default();
         known.learn_all(&Addresses::of_wire(&row.addresses));
     }
@@ -180,7 +183,7 @@ pub(crate) fn told_address(
 }
 
 impl BootExchange {
-    /// Reads the known boots. A node that never heard of a peer has no file.
+    /// Reads the known boots. A node that has never known a peer has no file.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -195,7 +198,8 @@ impl BootExchange {
         match found.map_err(StartError::io("read boots", dir))? {
             Found::Absent => {}
             Found::Damaged(what) => return Err(StartError::damaged(dir, "boots", what)),
-            // Of two different copies both count: a crash came between the two writes, and known boots only rise.
+            // If the copies differ, merge both: a crash occurred between the two writes, and known
+            // boots only increase.
             Found::Intact { bodies, .. } => {
                 let unreadable = || StartError::damaged(dir, "boots", "unreadable".to_owned());
                 for body in bodies {
@@ -228,7 +232,7 @@ impl BootExchange {
         })
     }
 
-    /// Takes this node's own address, and those that an operator names. On the disk when it returns.
+    /// Records this node's own address and those given by an operator. Durable on return.
     pub(crate) async fn set_addresses(
         &self,
         own: &str,
@@ -244,22 +248,22 @@ impl BootExchange {
         self.keep(KnownBoots::default(), change).await
     }
 
-    /// Where the nodes are reached that this one has heard of.
+    /// The addresses of all known nodes.
     pub(crate) fn addresses(&self) -> Addresses {
         self.addresses.lock().clone()
     }
 
-    /// Which nodes went on after the cluster last lost its majority.
+    /// The nodes that continued after the cluster last lost its majority.
     pub(crate) fn recovered(&self) -> Recovered {
         self.recovered.lock().clone()
     }
 
-    /// Whether a node was given up then.
+    /// Whether a node was declared lost in that recovery.
     pub(crate) fn refuses(&self, node: NodeId) -> bool {
         self.recovered.lock().refuses(node)
     }
 
-    /// Refuses the nodes that are given up, from now on and for ever: it is on the disk when it returns.
+    /// Permanently rejects the nodes that are declared lost. Durable on return.
     pub(crate) async fn give_up(&self, others: &Recovered) -> Result<(), ExchangeError> {
         self.hear_of_recovery(others).await?;
         let known = self.recovered();
@@ -269,13 +273,15 @@ impl BootExchange {
         }
     }
 
-    /// Takes a later incarnation of the cluster. If it goes on without this node, the node takes part in nothing any more.
+    /// Adopts a later incarnation of the cluster. If it does not include this node, the node is
+    /// excluded.
     async fn hear_of_recovery(&self, heard: &Recovered) -> Result<(), ExchangeError> {
         if heard.incarnation <= self.recovered.lock().incarnation {
             return Ok(());
         }
         let learn = |_: &mut Addresses, known: &mut Recovered| known.learn(heard);
-        // First: it must know after a restart, too. A disk that does not take this takes no entry either.
+        // Persist first, so that the node still knows after a restart. A disk that cannot store
+        // this cannot store entries either.
         let kept = self.keep(KnownBoots::default(), learn).await;
         if heard.refuses(self.node) {
             self.exclusion.exclude(heard.words(self.node));
@@ -292,8 +298,8 @@ impl BootExchange {
         self.known.lock().is_outdated(from, number)
     }
 
-    /// Whether this is the newest known boot of the peer. Then this node confirmed it, and hears no earlier run of the peer any
-    /// more.
+    /// Whether this is the peer's latest known boot. If so, this node has confirmed it and ignores
+    /// the peer's earlier boots.
     pub(crate) fn is_newest(&self, from: NodeId, number: u64) -> bool {
         self.known.lock().is_newest(from, number)
     }
@@ -303,7 +309,7 @@ impl BootExchange {
         self.known.lock().newest(node)
     }
 
-    /// Every node that this one has heard of, in this run and before.
+    /// Every node known to this one, from this run or earlier ones.
     pub(crate) fn known_nodes(&self) -> Vec<NodeId> {
         self.known.lock().iter().map(|(node, _)| node).collect()
     }
@@ -312,10 +318,12 @@ impl BootExchange {
         self.founders.iter().copied()
     }
 
-    /// Whether this node may vote, campaign and acknowledge entries in a group. `voters`: as its log has them.
+    /// Whether this node may vote, campaign and acknowledge entries in a group. `voters` come from
+    /// its log.
     ///
-    /// `catching_up`: the node came back to the group and lacks entries that were committed without it. Its log names old voters
-    /// or none, so the voters that the leader named with its request count, once it has named some.
+    /// `catching_up`: the node has rejoined the group and is missing entries that were committed
+    /// without it. Its log names old voters or none, so the voters from the leader's request are
+    /// used instead, once the leader has named any.
     pub(crate) fn may_take_part(
         &self,
         group: GroupId,
@@ -347,23 +355,23 @@ impl BootExchange {
         is_confirmed
     }
 
-    /// Resolves once a peer has refused this node. For one waiting task.
+    /// Resolves once a peer has rejected this node. Supports one waiting task.
     pub(crate) fn excluded(&self) -> impl Future<Output = String> + Send + 'static {
         let exclusion = self.exclusion.clone();
         async move { exclusion.wait().await }
     }
 
-    /// Why a peer refused this node, if one did.
+    /// Why a peer rejected this node, if one did.
     pub(crate) fn exclusion(&self) -> Option<String> {
         self.exclusion.reason()
     }
 
-    /// This process takes part in nothing any more.
+    /// Excludes this process from all further participation.
     pub(crate) fn exclude(&self, why: String) {
         self.exclusion.exclude(why);
     }
 
-    /// What a gateway is told that says it is there.
+    /// The response to a gateway's greeting.
     pub(crate) fn to_gateway(&self) -> peer::Greeted {
         peer::Greeted {
             number: self.own().number,
@@ -373,7 +381,8 @@ impl BootExchange {
         }
     }
 
-    /// On a gateway, which confirms nobody's boot: takes the run of a node, and the addresses that it knows.
+    /// Records a node's boot and the addresses that it knows. Used on a gateway, which confirms no
+    /// boots.
     pub(crate) async fn take_greeted(
         &self,
         from: NodeId,
@@ -386,14 +395,12 @@ impl BootExchange {
 
     fn exclude_this(&self, by: NodeId, known: Boot) {
         self.exclusion.exclude(format!(
-            "node {} is refused: node {} knows its start number {}, which this disk does not remember (this is start number \
-             {}). The disk is an old copy, or another disk under the same node id; writes that the node acknowledged may be \
-             missing on it. Empty the data directory and let it join as a new node: `minikv server --join TOKEN@HOST:9002`",
+            "node {} is refused: node {} has seen its boot number {}, which is not in this disk's history (this is boot number {}). The disk is an old copy, or another disk with the same node ID, and may be missing writes that the node acknowledged. Empty the data directory and join as a new node: `minikv server --join TOKEN@HOST:9002`",
             self.node.0, by.0, known.number, self.own.boot.number
         ));
     }
 
-    /// Adds the boots and addresses that a peer knows. On the disk when it returns.
+    /// Adds the boots and addresses that a peer knows. Durable on return.
     async fn learn(
         &self,
         from: NodeId,
@@ -410,7 +417,7 @@ impl BootExchange {
         self.keep(theirs, |all, _| all.learn_all(&addresses)).await
     }
 
-    /// Adds these to what is known. On the disk when it returns.
+    /// Merges these into the known state. Durable on return.
     async fn keep(
         &self,
         boots: KnownBoots,
@@ -477,7 +484,7 @@ impl BootExchange {
             table.learn(from, theirs);
             self.learn(from, table, &asked.addresses).await?;
         }
-        // Judged again: two runs of one node may have asked at the same time.
+        // Check again: two runs of the same node may have sent requests concurrently.
         let verdict = self.known.lock().judge(from, theirs, after);
         Ok(peer::Booted {
             number: self.own().number,
@@ -492,7 +499,8 @@ impl BootExchange {
         })
     }
 
-    /// Takes a peer's answer. `Some`: it did not confirm, and knows this boot of the node.
+    /// Processes a peer's response. `Some`: the peer did not confirm, and knows this other boot of
+    /// the node.
     async fn take_answer(
         &self,
         from: NodeId,
@@ -518,7 +526,7 @@ impl BootExchange {
             }
             return Ok(Some(known));
         }
-        // Not the peer's own boot: it proves that one with a question of its own.
+        // Skip the peer's own boot, which it proves with its own request.
         let others = table.iter().filter(|(node, _)| *node != from);
         let table: KnownBoots = others.collect();
         self.learn(from, table, &answer.addresses).await?;
@@ -526,7 +534,7 @@ impl BootExchange {
         Ok(None)
     }
 
-    /// Asks one peer to confirm this boot, again and again, for as long as the node runs.
+    /// Repeatedly asks one peer to confirm this boot, for as long as the node runs.
     pub(crate) async fn keep_asking(self: Arc<Self>, to: NodeId, peers: Arc<dyn Peers>) {
         let mut after = None;
         loop {
@@ -538,7 +546,7 @@ impl BootExchange {
                 addresses: self.addresses().to_wire(),
                 recovered: self.recovered().to_wire(),
             });
-            // The question concerns no group: the first one stands for the node.
+            // The request is not for any group, so group 0 stands in for the node.
             let answer = peers
                 .ask(to, GroupId::DIRECTORY, question, ANSWER_TIMEOUT)
                 .await;
@@ -552,7 +560,7 @@ impl BootExchange {
             }
             match known {
                 Ok(None) => clock::sleep(REPEAT_INTERVAL).await,
-                // The next question says that this boot came after that one.
+                // The next request states that this boot came after that one.
                 Ok(Some(known)) if after != Some(known) => after = Some(known),
                 Ok(Some(_)) => clock::sleep(RETRY_DELAY).await,
                 Err(error) => {
@@ -601,7 +609,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_of_boots_of_the_first_version_is_written_and_read_byte_for_byte() {
+    fn version_1_boot_table_is_written_and_read_byte_for_byte() {
         let row = BootsRow {
             nodes: vec![boot_to_wire(
                 NodeId(2),
@@ -620,7 +628,7 @@ mod tests {
 
     /// A confirmation is a promise: a power cut right after it must not make the peer forget which boot it confirmed.
     #[test]
-    fn a_confirmed_boot_is_known_after_a_power_cut() {
+    fn confirmed_boot_survives_a_power_cut() {
         run(1, async {
             let disk = disk();
             let this = exchange(&disk, 2, BootHistory::of(1, &[1]));
@@ -638,9 +646,10 @@ mod tests {
         });
     }
 
-    /// A founder of the cluster comes back to a group after the other founders were removed. Waiting for them would take for ever.
+    /// A founder rejoins a group after the other founders were removed. Waiting for them would
+    /// block forever.
     #[test]
-    fn a_member_that_comes_back_does_not_wait_for_removed_founders() {
+    fn rejoining_replica_does_not_wait_for_removed_founders() {
         run(1, async {
             let this = exchange(&disk(), 1, BootHistory::of(1, &[1]));
             let unknown = || vec![BTreeSet::new()];
@@ -663,13 +672,13 @@ mod tests {
         });
     }
 
-    /// A peer that never heard of the newest boot may confirm an old copy of the disk. The old copy is excluded once any peer tells
-    /// it of that boot.
+    /// A peer that never saw the latest boot may confirm an old copy of the disk. The old copy is
+    /// excluded as soon as any peer reports that boot to it.
     #[test]
-    fn an_old_copy_is_excluded_once_it_hears_of_a_newer_boot() {
+    fn old_disk_copy_is_excluded_once_it_learns_of_a_newer_boot() {
         run(1, async {
             let disk = disk();
-            // After it was restored from the old copy it counted on.
+            // The boot number kept increasing after the disk was restored from the old copy.
             let this = exchange(&disk, 1, BootHistory::of(7, &[71, 61, 51, 40]));
             let table: KnownBoots = [(NodeId(1), boot(5, 50))].into_iter().collect();
             let heard = this.answer(NodeId(3), asks(boot(1, 3), &table)).await;
@@ -677,7 +686,7 @@ mod tests {
             let why = this.exclusion().unwrap();
             assert!(why.contains("--join"), "{why}");
             assert!(!this.may_take_part(GroupId(1), None, || vec![[NodeId(1)].into()]));
-            // It confirms nobody any more.
+            // It no longer confirms any node.
             assert!(
                 this.answer(NodeId(3), asks(boot(1, 3), &table))
                     .await

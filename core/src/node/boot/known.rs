@@ -1,27 +1,32 @@
-//! Which start of each node is the newest, and who may vote: the rules, without disk or network.
+//! The rules for tracking each node's latest boot and deciding which nodes may vote. No disk or
+//! network access.
 //!
-//! A disk that was restored from an old copy has forgotten its newest votes and entries. So has an empty disk under an old node
-//! id. Such a node would vote twice in a term, and count as a holder of entries that it lost. It cannot notice that itself, but
-//! its peers can: they remember the newest boot (number and nonce) of every node, and a node takes part in a group only after
-//! enough voters have confirmed its boot.
+//! A disk restored from an old copy has forgotten its latest votes and entries, as has an empty
+//! disk with an old node ID. Such a node could vote twice in a term and be counted as holding
+//! entries that it lost. It cannot detect this itself, but its peers can: they remember every
+//! node's latest boot (number and nonce), and a node participates in a group only after enough
+//! voters have confirmed its boot.
 //!
 //! Always true:
-//! * the known boot of a node only rises. Of two boots with the same number the first one heard of stays;
-//! * another boot is accepted only if it came after the known one: its number is higher, and the node names the known one
-//!   among its own earlier starts. A higher number alone proves nothing, because a refused disk counts on with every start;
-//! * enough are floor(voters / 2) *other* voters, of both sets in a joint configuration. With the node itself that is a
-//!   majority, so a restart needs no more nodes than a commit.
+//! * a node's known boot only increases. Of two boots with the same number, the first one seen
+//!   wins;
+//! * a different boot is accepted only if it came after the known one: its number is higher, and
+//!   the node lists the known one among its earlier boots. A higher number alone proves nothing,
+//!   because a rejected disk keeps incrementing it on every start;
+//! * "enough" means floor(voters / 2) *other* voters, in both sets of a joint configuration.
+//!   Together with the node itself that is a majority, so a restart needs no more nodes than a
+//!   commit.
 //!
-//! Limits: a copy that is taken and restored within one run of the node gets a new number, and is not noticed. If as many
-//! peers are silent as the group tolerates, the others may never have heard of the newer boot; that is one failure more than
-//! the group is made for.
+//! Limits: a copy that is taken and restored within one run of the node gets a new number and is
+//! not detected. If as many peers are unreachable as the group tolerates, the others may never have
+//! seen the newer boot; that is one more failure than the group is designed for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::number::Boot;
 use crate::ids::NodeId;
 
-/// The newest known boot of every node that was ever heard of.
+/// The latest known boot of every node ever seen.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct KnownBoots(BTreeMap<NodeId, Boot>);
 
@@ -34,7 +39,7 @@ pub(crate) enum Verdict {
 }
 
 impl KnownBoots {
-    /// `after`: the earlier start that the node itself names.
+    /// `after`: the earlier boot that the node claims to follow.
     pub(crate) fn judge(&self, node: NodeId, boot: Boot, after: Option<Boot>) -> Verdict {
         let Some(known) = self.0.get(&node).copied() else {
             return Verdict::Accepted;
@@ -88,9 +93,10 @@ impl FromIterator<(NodeId, Boot)> for KnownBoots {
     }
 }
 
-/// Whether enough voters have confirmed this node's boot for it to take part: with the node itself a majority of each set (two
-/// sets in a joint configuration). Where the node is no voter, more than half of the others: a learner may be a voter by the
-/// time it acknowledges.
+/// Whether enough voters have confirmed this node's boot for it to participate: a majority of each
+/// set, counting the node itself (a joint configuration has two sets). If the node is not a voter
+/// in a set, more than half of that set is required, because a learner may have become a voter by
+/// the time it acknowledges.
 pub(crate) fn is_confirmed(
     voters: &[BTreeSet<NodeId>],
     this: NodeId,
@@ -106,9 +112,9 @@ fn confirmations_needed(set: &BTreeSet<NodeId>, this: NodeId) -> usize {
     set.len() / 2 + usize::from(!set.contains(&this))
 }
 
-/// The voters that can confirm this node. `voters` are those of its own log. If too many of a set have left the cluster, the
-/// voters that the directory names take their place: a node that was down while the others were replaced would otherwise wait
-/// for the removed ones for ever.
+/// The voters that can confirm this node. `voters` come from its own log. If too many in a set have
+/// left the cluster, the voters from the directory are used instead. Otherwise a node that was down
+/// while the others were replaced would wait forever for the removed ones.
 pub(crate) fn voters_to_ask(
     voters: Vec<BTreeSet<NodeId>>,
     this: NodeId,
@@ -144,7 +150,7 @@ mod tests {
 
     /// An old copy of a disk starts with a used number: a lower one, or the same one with another nonce.
     #[test]
-    fn a_disk_restored_from_an_old_copy_is_refused() {
+    fn disk_restored_from_an_old_copy_is_rejected() {
         let mut known = KnownBoots::default();
         known.learn(NODE, boot(5, 50));
         let judge = |number, nonce, after| known.judge(NODE, boot(number, nonce), after);
@@ -155,7 +161,7 @@ mod tests {
         assert_eq!(judge(5, 51, Some(boot(5, 50))), refused);
         assert_eq!(judge(4, 40, None), refused);
         assert_eq!(judge(1, 10, None), refused);
-        // Started again and again, it counted on.
+        // Repeated restarts kept increasing its number.
         assert_eq!(judge(6, 61, None), refused);
         assert_eq!(judge(7, 71, Some(boot(5, 51))), refused);
         assert_eq!(known.judge(NodeId(8), boot(1, 10), None), Verdict::Accepted);
@@ -163,7 +169,7 @@ mod tests {
 
     /// Tables of boots arrive late and in any order.
     #[test]
-    fn the_known_boot_of_a_node_only_rises() {
+    fn known_boot_of_a_node_only_increases() {
         let mut known = KnownBoots::default();
         for (number, nonce, then) in [(3, 30, 30), (2, 20, 30), (3, 31, 30), (4, 40, 40)] {
             known.learn(NODE, boot(number, nonce));
@@ -176,7 +182,7 @@ mod tests {
 
     /// Half of the voters, rounded down, besides the node itself; of both sets during a membership change.
     #[test]
-    fn a_node_takes_part_once_half_of_the_voters_confirmed_it() {
+    fn node_participates_once_half_of_the_voters_confirm_it() {
         let this = NodeId(1);
         let with = |sets: &[BTreeSet<NodeId>], by: &[u64]| is_confirmed(sets, this, &nodes(by));
         assert!(with(&[nodes(&[1])], &[]));
@@ -208,6 +214,6 @@ mod tests {
         assert_eq!(asked(&[1]), log, "the other one is enough");
         assert_eq!(asked(&[1, 2]), std::slice::from_ref(&now));
         let none = voters_to_ask(log.clone(), NodeId(3), |_| true, &nodes(&[]));
-        assert_eq!(none, log, "the directory names nobody");
+        assert_eq!(none, log, "the directory names no voters");
     }
 }

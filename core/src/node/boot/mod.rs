@@ -1,12 +1,13 @@
-//! Whose disk this is, and whether this start of it may take part in anything.
+//! Identifies the node that a disk belongs to, and decides whether this boot may participate in the
+//! cluster.
 //!
 //! ```text
-//!   identity    which node of which cluster the disk is; drawn once
-//!   number      every start has a number and a nonce
-//!   known       which start of each node is the newest, and who may vote: the rules, without disk or network
-//!   addresses   where each node was to be reached in its newest start
-//!   recovered   which nodes went on after a majority was lost for good
-//!   exchange    peers confirm this start, or refuse it, and learn its address
+//!   identity    the node and cluster that the disk belongs to; generated once
+//!   number      every boot has a number and a nonce
+//!   known       the rules for each node's latest boot and for voting, without disk or network
+//!   addresses   the address that each node announced in its latest boot
+//!   recovered   the nodes that continued after a majority was permanently lost
+//!   exchange    peers confirm or reject this boot, and learn its address
 //! ```
 
 pub(crate) mod addresses;

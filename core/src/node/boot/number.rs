@@ -1,14 +1,15 @@
-//! The boot number. Every start raises it on the disk, before it does anything else.
+//! The boot number. Every startup increments it on disk before doing anything else.
 //!
-//! Peers remember the newest boot of each node, and accept another one only if it came after that (`known`). So an old copy of
-//! a disk cannot vote a second time. The number alone does not prove the order: an old copy counts on with every start, and
-//! passes the number that peers know. That is why the file also keeps the nonces of earlier starts.
+//! Peers remember each node's latest boot and accept a different one only if it came later
+//! (`known`), so an old copy of a disk cannot vote twice. The number alone does not prove the
+//! order: an old copy keeps incrementing it and eventually passes the number that peers know. The
+//! file therefore also keeps the nonces of earlier boots.
 //!
 //! Always true:
-//! * a number belongs to one start: it is durable in both copies before the start continues;
-//! * a full disk does not keep a node from starting, or nobody could delete anything there: the file is overwritten in place,
-//!   and if the file system refuses that, too, the ballast is freed;
-//! * the higher number counts when the copies differ, because a crash came between the two writes.
+//! * a number belongs to one boot: it is durable in both copies before startup continues;
+//! * a full disk does not prevent startup, or nothing could ever be deleted from it. The file is
+//!   overwritten in place, and if even that fails, the reserved space is freed;
+//! * if the copies differ, the higher number wins, because a crash occurred between the two writes.
 
 use std::io;
 use std::path::Path;
@@ -28,11 +29,12 @@ const MAGIC: [u8; 8] = *b"minikvBT";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Boot {
     pub number: u64,
-    /// Drawn at every start.
+    /// Generated randomly at every start.
     pub nonce: u128,
 }
 
-/// Earlier starts that the file keeps. A peer refuses a node if the newest start that it knows of is none of them.
+/// The number of earlier boots that the file keeps. A peer rejects a node if the latest boot it
+/// knows is not among them.
 const MAX_EARLIER_BOOTS: usize = 2_000;
 /// A full disk shortens the history, but not below this.
 const MIN_EARLIER_BOOTS: usize = 24;
@@ -80,8 +82,8 @@ struct BootRow {
     earlier: Vec<u8>,
 }
 
-/// Raises the number. `is_new`: the directory was just made, so there may be no file yet. Also returns what was wrong with a
-/// copy; both are intact afterwards.
+/// Increments the number. `is_new`: the directory was just created, so the file may not exist yet.
+/// Also returns any fault found in a copy; both copies are intact afterward.
 pub(crate) async fn raise(
     disk: &dyn Disk,
     dir: &Path,
@@ -156,7 +158,7 @@ mod tests {
         "6d696e696b764254000000010000001508ac021210101112131415161718191a1b1c1d1e1f918e347e";
 
     #[test]
-    fn a_boot_number_of_the_first_version_is_written_and_read_byte_for_byte() {
+    fn version_1_boot_number_is_written_and_read_byte_for_byte() {
         let row = BootRow {
             number: 300,
             nonce: (0x10..0x20).collect(),
@@ -176,7 +178,7 @@ mod tests {
 
     /// Enough starts for the file to outgrow a block, and a power cut at every step of one.
     #[test]
-    fn the_number_rises_on_a_disk_without_a_free_byte() {
+    fn boot_number_increases_on_a_completely_full_disk() {
         crate::env::sim::run(1, async {
             let disk = crate::env::sim::SimDisk::new(1);
             let dir = Path::new("/data");
@@ -207,7 +209,7 @@ mod tests {
 
     /// Also with a file of the first version, which kept no earlier start.
     #[test]
-    fn a_start_remembers_the_ones_before_it() {
+    fn boot_history_includes_earlier_boots() {
         crate::env::sim::run(1, async {
             let disk = crate::env::sim::SimDisk::new(1);
             disk.plant_dir("/data").unwrap();

@@ -1,9 +1,10 @@
-//! Which nodes went on after the cluster had lost its majority for good. All others of that time are refused for ever.
+//! The nodes that continued after the cluster permanently lost its majority. All other nodes from
+//! that time are rejected forever.
 //!
-//! Every node keeps this on its disk and tells it with its boot, new nodes included. So a lost node that comes back is refused by
-//! whomever it asks, and remembers that it was.
+//! Every node, including new ones, stores this on disk and sends it with its boot. A lost node that
+//! returns is therefore rejected by any node that it contacts, and remembers the rejection.
 //!
-//! Always true: a later incarnation of the cluster replaces an earlier one, never the other way round.
+//! Always true: a later incarnation of the cluster replaces an earlier one, never the reverse.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +12,10 @@ use minikv_proto::peer;
 
 use crate::ids::NodeId;
 
-/// See the head of this file. The default: that has never happened.
+/// See the module documentation. The default value means that no recovery has occurred.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Recovered {
-    /// How often it has happened.
+    /// The number of recoveries so far.
     pub incarnation: u64,
     pub survivors: BTreeSet<NodeId>,
     /// Nodes that joined later have ids from here on.
@@ -22,25 +23,24 @@ pub(crate) struct Recovered {
 }
 
 impl Recovered {
-    /// Whether a node was given up.
+    /// Whether a node was declared lost.
     pub(crate) fn refuses(&self, node: NodeId) -> bool {
         node.0 < self.next_node && !self.survivors.contains(&node)
     }
 
-    /// Takes a later incarnation.
+    /// Adopts a later incarnation.
     pub(crate) fn learn(&mut self, heard: &Recovered) {
         if heard.incarnation > self.incarnation {
             self.clone_from(heard);
         }
     }
 
-    /// Why a node takes part in nothing any more, and what to do with its disk.
+    /// The message that explains why a node is excluded and what to do with its disk.
     pub(crate) fn words(&self, node: NodeId) -> String {
         let survivors = self.survivors.iter().map(|node| node.0.to_string());
         let survivors: Vec<String> = survivors.collect();
         format!(
-            "node {} was given up: the cluster had lost its majority, and went on with nodes {} (incarnation {}). Empty the data \
-             directory and let it join as a new node: `minikv server --join TOKEN@HOST:9002`",
+            "node {} was given up: the cluster lost its majority and continued with nodes {} (incarnation {}). Empty the data directory and join as a new node: `minikv server --join TOKEN@HOST:9002`",
             node.0,
             survivors.join(", "),
             self.incarnation
@@ -55,7 +55,7 @@ impl Recovered {
         })
     }
 
-    /// `None`: there is nothing to tell.
+    /// `None`: no recovery has occurred.
     pub(crate) fn to_wire(&self) -> Option<peer::Recovered> {
         (self.incarnation > 0).then(|| peer::Recovered {
             incarnation: self.incarnation,
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_were_given_up_are_refused_and_later_ones_are_not() {
+    fn lost_nodes_are_rejected_and_later_nodes_are_not() {
         let refused = |known: &Recovered| -> Vec<u64> {
             let nodes = [1, 2, 3, 1001, 1002, 2001].into_iter();
             nodes.filter(|node| known.refuses(NodeId(*node))).collect()

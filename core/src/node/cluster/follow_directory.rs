@@ -1,10 +1,12 @@
-//! Follows the directory (group 0): which nodes the cluster has, and where groups are to lie. Then acts on it: this node leaves
-//! groups, plans them if it leads group 0, or stops taking part. The answers of other nodes also say what their clocks show.
+//! Tracks the directory (group 0), which lists the cluster's nodes and the placement of groups, and
+//! acts on it: this node leaves groups, plans placement if it leads group 0, or stops
+//! participating. Responses from other nodes also carry their clock readings.
 //!
 //! Always true:
-//! * a node with a member of group 0 reads its own copy. Every other node asks a peer, and so does this one at times: a copy that
-//!   nobody updates any more does not know that it is old;
-//! * a node that hears of its own removal takes part in nothing any more.
+//! * a node with a replica of group 0 reads its own copy, and every other node queries a peer. A
+//!   node with a replica also queries a peer periodically, because a copy that no longer receives
+//!   updates cannot tell that it is stale;
+//! * a node that learns of its own removal stops participating.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,11 +24,11 @@ use crate::shard::planner;
 use crate::state::cluster_version::{ClusterVersion, VersionRow};
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// A node whose own copy is current asks a peer all the same in every fourth round.
+/// A node whose own copy is current still queries a peer every fourth round.
 const ROUNDS_PER_QUESTION: u64 = 4;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Works until dropped. `first`: the nodes to ask while the directory is not known.
+/// Runs until dropped. `first`: the nodes to query until the directory is known.
 pub(crate) async fn run(
     host: Arc<GroupHost>,
     transport: Arc<Transport>,
@@ -65,7 +67,8 @@ async fn follow(
             known.data_groups > 0 && directory.raft().is_some_and(|raft| raft.leader().is_some());
         cluster_cache.learn(known);
     }
-    // The founders, and the nodes that admitted this one, may have left. Nodes known from earlier runs lead to the cluster then.
+    // The founders and the nodes that admitted this one may have left. Nodes known from earlier
+    // runs then provide a way to reach the cluster.
     let known_nodes = transport.boots().known_nodes();
     let recovered = transport.boots().recovered();
     let others = cluster_cache.with(|known| {

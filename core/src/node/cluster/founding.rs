@@ -1,9 +1,11 @@
 //! The first entries of a new cluster: they form its groups and write its directory.
 //!
 //! Always true:
-//! * founding may crash anywhere and continues at the next start, because every step first looks whether it was done;
-//! * the initial cluster version is committed before the entry that founds the cluster. So a crash cannot leave a new cluster at an old
-//!   version, and the version of an existing one is never touched here.
+//! * founding may crash at any point and resumes at the next startup, because every step first
+//!   checks whether it is already done;
+//! * the initial cluster version is committed before the entry that founds the cluster, so a crash
+//!   cannot leave a new cluster at an old version. An existing cluster's version is never changed
+//!   here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +28,8 @@ use crate::types::{Credentials, KvError};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Forms the groups and founds the cluster, as far as that was not done. Replaces the root credentials if they differ.
+/// Forms the groups and founds the cluster, skipping steps that are already done. Replaces the root
+/// credentials if they differ.
 pub(crate) async fn found(host: &Arc<GroupHost>) -> Result<(), StartError> {
     let (router, identity, options) = (&host.router, &host.identity, &host.options);
     let voters = options.first_voters(identity.node);
@@ -103,13 +106,13 @@ async fn form(group: &Group, voters: &[NodeId], vshards: Vec<u32>) -> Result<(),
     }
 }
 
-/// Of several founders the first one founds the cluster and the others wait for it. Returns when that is done, which takes a
-/// majority.
+/// With several founders, the first founds the cluster and the others wait for it. Returns when
+/// that is done, which requires a majority.
 pub(crate) async fn found_together(host: &Arc<GroupHost>) {
     let (router, identity, options) = (&host.router, &host.identity, &host.options);
     let is_first = options.first_voters(identity.node).first() == Some(&identity.node);
     loop {
-        // The cluster was founded long ago, and group 0 lies on other nodes by now.
+        // The cluster was founded long ago, and group 0 has since moved to other nodes.
         if router.groups.find(GroupId::DIRECTORY).is_none() && router.load_initial_map().is_some() {
             return;
         }
@@ -166,7 +169,7 @@ fn first_entry(identity: &Identity, voters: &[NodeId], root: &Credentials) -> Bo
 /// Root credentials of a new cluster: 20 and 40 characters, like those of AWS.
 fn draw_credentials() -> Credentials {
     const KEY: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
-    // Without `-`: at the beginning of a secret, command lines would take it for an option.
+    // Excludes `-`, because command lines would parse a secret that starts with it as an option.
     const SECRET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._";
     let draw = |alphabet: &[u8], len: usize| -> String {
         let mut bytes = vec![0; len];

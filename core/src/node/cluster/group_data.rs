@@ -1,6 +1,6 @@
-//! Deletes what this node has of a group, except for its vote.
+//! Deletes this node's data for a group, except its vote.
 //!
-//! Always true: the deletion may crash anywhere and is then done again from the beginning.
+//! Always true: the deletion may crash at any point and is then repeated from the start.
 
 use std::path::Path;
 
@@ -14,10 +14,11 @@ use crate::log::{Ack, LogError};
 use crate::node::StartError;
 use crate::node::storage::Storage;
 
-/// Items of the table of places that are looked at together.
+/// Items per page when scanning the location index.
 const ITEMS_PER_PAGE: usize = 4096;
 
-/// Deletes the group's places, log, engine and received snapshots. `vote`: as the log keeps it; empty: the group has none.
+/// Deletes the group's locations, log, engine and received snapshots. `vote` is as stored in the
+/// log, or empty if the group has not voted.
 pub(crate) async fn delete(
     storage: &Storage,
     data_dir: &Path,
@@ -42,7 +43,8 @@ pub(crate) async fn delete(
         }
         task::yield_now().await;
     }
-    // Before the log forgets its entries: a place that came back afterwards would stay for ever.
+    // Checkpoint before the log drops its entries: a location that reappeared afterward would stay
+    // forever.
     let written = storage.store.checkpoint_places().await;
     written.map_err(&unreadable)?;
     acknowledged(|ack| storage.log.remove_group(id, ack)).await?;
@@ -50,7 +52,7 @@ pub(crate) async fn delete(
         acknowledged(|ack| storage.log.save_vote(id, vote, ack)).await?;
     }
     let name = id.to_string();
-    let failed = StartError::io("remove what a group left", data_dir);
+    let failed = StartError::io("remove a group's leftover files", data_dir);
     for above in ["groups", "incoming", "sled", "rocksdb"] {
         let dir = data_dir.join(above).join(&name);
         remove_all(&*storage.disk, &dir).map_err(failed)?;
@@ -59,14 +61,15 @@ pub(crate) async fn delete(
     synced.map_err(failed)
 }
 
-/// Queues a record and waits until it is durable. Without an answer the log has stopped, which its owner notices.
+/// Queues a record and waits until it is durable. If no result arrives, the log has stopped, which
+/// its owner detects.
 async fn acknowledged(queue: impl FnOnce(Ack) -> Result<(), LogError>) -> Result<(), LogError> {
     let (sender, written) = oneshot::channel();
     queue(Box::new(move |done| _ = sender.send(done)))?;
     written.await.unwrap_or(Ok(()))
 }
 
-/// Removes a directory with everything in it, if it is there.
+/// Removes a directory and its contents, if it exists.
 pub(crate) fn remove_all(disk: &dyn Disk, dir: &Path) -> std::io::Result<()> {
     let entries = match disk.list(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),

@@ -1,4 +1,4 @@
-//! Why a node did not host or leave a group, or admit another node.
+//! Errors from hosting or leaving a group, or admitting another node.
 
 use std::error::Error;
 use std::io;
@@ -11,34 +11,35 @@ use crate::repair::member::RepairError;
 use crate::replica::peers::PeerError;
 use crate::types::KvError;
 
-/// Why this node did not do what was asked about a group or the cluster. Whoever asked tries again later.
+/// Why this node could not carry out a request about a group or the cluster. The caller retries
+/// later.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HostError {
-    #[error("this node stops")]
+    #[error("this node is shutting down")]
     Stopping,
-    /// The directory that this node knows is older than the group.
-    #[error("{0} is not known here yet")]
+    /// This node's copy of the directory predates the group.
+    #[error("{0} is not known to this node yet")]
     UnknownGroup(GroupId),
     #[error("node {0} was removed from the cluster")]
     NodeRemoved(u64),
-    /// An earlier leader asked: this node acknowledged entries after that.
-    #[error("{0}: the request is older than what this node acknowledged there")]
+    /// The request came from an earlier leader, and this node has acknowledged entries since.
+    #[error("{0}: the request is older than entries that this node has acknowledged")]
     Outdated(GroupId),
     #[error("this node is a member of {0}")]
     IsMember(GroupId),
     #[error("this node does not lead {0}")]
     NotLeader(GroupId),
-    #[error("no node says who the members of {group} are: {why}")]
+    #[error("cannot get the members of {group} from any node: {why}")]
     MembersUnknown { group: GroupId, why: String },
-    #[error("the list of groups was not written: {0}")]
+    #[error("failed to write the list of hosted groups: {0}")]
     ListNotWritten(#[source] io::Error),
-    #[error("the raft of {group} failed: {cause}")]
+    #[error("Raft failed for {group}: {cause}")]
     Raft {
         group: GroupId,
         #[source]
         cause: Box<dyn Error + Send + Sync>,
     },
-    /// The node does not go on without the lost ones.
+    /// The node will not continue without the lost nodes.
     #[error("{0}")]
     NotRecovered(String),
     #[error(transparent)]

@@ -1,15 +1,17 @@
-//! The file `hosted`: the groups that this node has members of. Kept twice.
+//! The `hosted` file: the groups that this node has replicas of. Stored in two copies.
 //!
 //! ```text
 //!   (not listed) ── Hosted ─────────── Leaving, with its vote ─────────── Left ── Hosted
 //!                     durable before the group writes anything      durable before its data is deleted
 //! ```
-//! A founder of the cluster hosts all groups, and has no such file until that changes.
+//! A founder hosts all groups, and has no such file until that changes.
 //!
 //! Always true:
-//! * every group of which the log or an engine holds something is listed, so that a start either opens it or finishes its removal;
-//! * how much a removed member had acknowledged is remembered for ever. If the group comes back to this node, the member votes only
-//!   once it has applied that much again; otherwise a candidate without those entries could win by its vote.
+//! * every group with data in the log or an engine is listed, so that startup either opens it or
+//!   finishes removing it;
+//! * the position that a removed replica had acknowledged is kept forever. If the group returns to
+//!   this node, the replica votes only after applying that much again; otherwise its vote could
+//!   elect a candidate that lacks those entries.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,7 +28,7 @@ use crate::node::twin_file::{Found, TwinFile};
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvHO";
 
-/// Term and index of the newest entry that a member may have acknowledged.
+/// Term and index of the latest entry that a replica may have acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct LogEnd {
     pub term: u64,
@@ -36,20 +38,20 @@ pub(crate) struct LogEnd {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Hosting {
     Hosted {
-        /// The member does not vote before it has applied this entry; 0: it may vote.
+        /// The replica does not vote until it has applied this entry; 0: it may vote.
         floor: u64,
-        /// By earlier members on this node, which were removed.
+        /// Acknowledged by earlier replicas on this node that have since been removed.
         acknowledged: LogEnd,
     },
-    /// The member's data is being deleted. Its vote stays (as the log keeps it; empty: none), because this node must not vote twice
-    /// in a term if the group comes back.
+    /// The replica's data is being deleted. Its vote is kept (as stored in the log; empty: none),
+    /// because this node must not vote twice in a term if the group returns.
     Leaving { vote: Bytes, acknowledged: LogEnd },
     /// Only the vote is left, in the log.
     Left(LogEnd),
 }
 
 impl Hosting {
-    /// Of a founder.
+    /// The initial state on a founder.
     const FOUNDED: Hosting = Hosting::Hosted {
         floor: 0,
         acknowledged: LogEnd { term: 0, index: 0 },
@@ -84,7 +86,7 @@ struct GroupRow {
 }
 
 impl HostedGroups {
-    /// Of a node that founds the cluster: all groups.
+    /// The initial list on a founder: all groups.
     pub(crate) fn of_founder(data_groups: u16) -> HostedGroups {
         let groups = (0..=data_groups).map(|group| (GroupId(group), Hosting::FOUNDED));
         HostedGroups(groups.collect())
@@ -109,7 +111,7 @@ impl HostedGroups {
                 damage,
                 one_missing,
             } => {
-                // Of two different copies the first one is newer, because it is written first.
+                // If the copies differ, the first is newer, because it is written first.
                 let read = bodies.first().and_then(|body| decode(&body.bytes));
                 let read = read
                     .ok_or_else(|| StartError::damaged(dir, "hosted", "unreadable".to_owned()))?;
@@ -216,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_removed_member_had_acknowledged_is_written_and_read_byte_for_byte() {
+    fn removed_replica_log_end_is_written_and_read_byte_for_byte() {
         let vote = Bytes::from_static(b"\x08\x07\x10\x02");
         let end = LogEnd {
             term: 7,
@@ -237,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn hosted_groups_of_the_first_version_are_written_and_read_byte_for_byte() {
+    fn version_1_hosted_groups_are_written_and_read_byte_for_byte() {
         let file = TwinFile::new(Path::new("/data"), "hosted", MAGIC);
         let bytes = file.encode(FORMAT, &groups().encode());
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -247,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_power_cut_leaves_the_list_before_or_after_a_change() {
+    fn power_cut_leaves_the_old_or_the_new_list() {
         run(1, async {
             let disk = SimDisk::new(1);
             disk.plant_dir("/data").unwrap();

@@ -1,21 +1,25 @@
-//! Members of groups that lie on this node, while it runs. They come when the group's leader asks, and go when the group's
-//! members say that this node is none of them any more.
+//! Adds and removes this node's replicas at run time. A replica is created when the group's leader
+//! requests it, and removed once the group's membership no longer includes this node.
 //!
 //! ```text
-//!   Host ── listed, durable ── engine, log, openraft ── answers peers ── its tasks run
+//!   Host ── listed, durable ── engine, log, openraft ── serves peers ── its tasks run
 //!
-//!   the directory names others ── its members: not you ── member silenced ── its members again: not you ── data deleted
+//!   directory assigns other nodes ── leader: not a member ── replica silenced ── leader again: not a member ── data deleted
 //! ```
 //! Always true:
-//! * only a leader's request makes a member. It begins with the last vote that this node gave in the group;
-//! * a new member votes and campaigns only once it has applied every entry that was committed when it came (the *floor*). As an
-//!   earlier member this node may have acknowledged some of them, and a candidate that was away since may still count on its vote;
-//! * data is deleted only after a leader did not name this node as a member, and a majority confirmed that leader after the member
-//!   was silenced. Then nobody counts on what the member had acknowledged;
-//! * a request to host is accepted only if its leader had committed at least what this node acknowledged before. Others are late;
-//! * what a crash interrupts is finished later, by this run or the next start (`hosted_file`).
+//! * only a leader's request creates a replica. It starts with this node's last vote in the group;
+//! * a new replica votes and campaigns only after applying every entry that was committed when it
+//!   joined (the *floor*). This node may have acknowledged some of them as an earlier replica, and
+//!   a candidate that has been offline since may still count on its vote;
+//! * data is deleted only after a leader has reported that this node is not a member, and a
+//!   majority confirmed that leader after the replica was silenced. Nothing then depends on the
+//!   replica's acknowledgments;
+//! * a host request is accepted only if its leader had committed at least as much as this node
+//!   acknowledged earlier. Other requests are stale;
+//! * work that a crash interrupts is finished later, by this run or at the next startup
+//!   (`hosted_file`).
 //!
-//! Elsewhere: where a group is to lie (`shard::planner`), how its members change (`leader::membership_driver`).
+//! Elsewhere: group placement (`shard::planner`), membership changes (`leader::membership_driver`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -61,12 +65,12 @@ use crate::state::cluster_version::ClusterVersion;
 use crate::state::read;
 
 const MEMBERS_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Readers and writers of a member that leaves may finish within this time.
+/// Time allowed for the readers and writers of a leaving replica to finish.
 const USERS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two looks whether a stopped member leads again.
+/// Interval between checks whether a stopped replica leads again.
 const RAFT_STOPPED_DELAY: Duration = Duration::from_millis(100);
 
-/// The groups on this node, and what opening one takes.
+/// The groups on this node, and everything needed to open one.
 pub(crate) struct GroupHost {
     pub storage: Arc<Storage>,
     pub identity: Identity,
@@ -75,17 +79,17 @@ pub(crate) struct GroupHost {
     pub grown: Arc<Notify>,
     pub pressure: Arc<Pressure>,
     pub peers: Option<Arc<dyn Peers>>,
-    /// `None`: this node is alone.
+    /// `None` on a standalone node.
     pub boots: Option<Arc<BootExchange>>,
     pub router: Arc<Router>,
     pub gateways: Arc<Gateways>,
-    /// What the file `hosted` lists; changed by one task at a time.
+    /// The contents of the `hosted` file; changed by one task at a time.
     pub listed: tokio::sync::Mutex<HostedGroups>,
     /// The tasks that work for each group.
     pub tasks: Mutex<BTreeMap<GroupId, Vec<JoinHandle<()>>>>,
-    /// The node stops: no member comes or goes any more.
+    /// The node is stopping, so no more replicas are added or removed.
     pub closed: AtomicBool,
-    /// Held by an operator's `recover`: one at a time decides who goes on.
+    /// Held by an operator's `recover`, so that only one recovery runs at a time.
     pub recovering: tokio::sync::Mutex<()>,
     /// For backups.
     pub holds: Arc<Holds>,
@@ -108,7 +112,7 @@ impl GroupHost {
         id.0 > self.cluster_cache().with(|known| known.data_groups)
     }
 
-    /// A group that lies on other nodes, as requests on this node use it. `None`: there is no such group.
+    /// A handle for local requests to a group that is hosted on other nodes. `None`: no such group.
     pub(crate) fn remote_group(&self, id: GroupId) -> Option<Arc<Group>> {
         if self.is_unknown(id) {
             return None;
@@ -136,13 +140,14 @@ impl GroupHost {
         Some(Arc::new(group))
     }
 
-    /// The nodes that requests here ask for what this node cannot answer.
+    /// The nodes that serve requests which this node cannot serve itself.
     pub(crate) fn others(&self) -> OtherNodes {
         let first = self.options.first_peers();
         OtherNodes::new(self.cluster_cache().clone(), first, self.node())
     }
 
-    /// Starts the tasks that work for a group: repair of copies and of the member, membership changes while it leads.
+    /// Starts a group's tasks: repair of copies and of the replica, and membership changes while it
+    /// leads.
     pub(crate) fn start_tasks(&self, group: &Arc<Group>) {
         let mut tasks = Vec::new();
         if group.id != GroupId::DIRECTORY {
@@ -162,7 +167,7 @@ impl GroupHost {
         self.tasks.lock().insert(group.id, tasks);
     }
 
-    /// Stops the tasks of all groups. No member comes or goes after this.
+    /// Stops the tasks of all groups. No replica is added or removed after this.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         let tasks = std::mem::take(&mut *self.tasks.lock());
@@ -177,7 +182,7 @@ impl GroupHost {
         }
     }
 
-    /// Makes a member of a group here, if there is none.
+    /// Creates a local replica of a group, unless one exists.
     async fn host_group(&self, id: GroupId, asked: peer::Host) -> Result<(), HostError> {
         let voters = asked.voters.iter().copied().map(NodeId).collect();
         if let Some(group) = self.registry().find(id) {
@@ -213,8 +218,9 @@ impl GroupHost {
             }
             None => LogEnd::default(),
         };
-        // Every committed entry that this node acknowledged must lie at or below the floor. That is so if the request comes from a
-        // leader of a later term, or names no less in the same term. An earlier leader asks again, if it still leads.
+        // Every committed entry that this node acknowledged must be at or below the floor. That
+        // holds if the request comes from a leader of a later term, or has at least the same index
+        // in the same term. An earlier leader retries if it still leads.
         let floor = asked.floor;
         let asked = LogEnd {
             term: asked.term,
@@ -244,13 +250,13 @@ impl GroupHost {
         group.set_floor(floor);
         group.note_voters(asked.term, voters);
         start_group(&group, &[]).await?;
-        tracing::info!(group = %id, "this node has a member of a group now");
+        tracing::info!(group = %id, "this node now hosts a replica of the group");
         self.start_tasks(&group);
         self.registry().insert(group);
         Ok(())
     }
 
-    /// Lets a member vote that has applied its floor. Durable when it returns.
+    /// Allows a replica to vote once it has applied its floor. Durable on return.
     async fn note_caught_up(&self, id: GroupId) -> Result<(), HostError> {
         let Some(group) = self.registry().find(id) else {
             return Ok(());
@@ -281,7 +287,8 @@ impl GroupHost {
         written.await.map_err(HostError::ListNotWritten)
     }
 
-    /// Leaves the groups that are to lie on other nodes, and deletes what earlier removals left.
+    /// Leaves the groups that are assigned to other nodes, and deletes leftovers from earlier
+    /// removals.
     pub(crate) async fn leave_groups(&self) {
         for group in self.registry().all() {
             let wanted = self.cluster_cache().with(|known| known.wanted(group.id));
@@ -289,7 +296,7 @@ impl GroupHost {
                 continue;
             }
             if let Err(error) = self.leave(&group).await {
-                tracing::debug!(group = %group.id, %error, "this node keeps its member for now");
+                tracing::debug!(group = %group.id, %error, "keeping this node's replica for now");
             }
         }
         let listed = &mut *self.listed.lock().await;
@@ -300,7 +307,7 @@ impl GroupHost {
         let leaving: Vec<GroupId> = listed.0.iter().filter_map(leaving).collect();
         for id in leaving {
             if let Err(error) = self.delete_data(id, listed).await {
-                tracing::warn!(group = %id, %error, "what a member left is not deleted yet");
+                tracing::warn!(group = %id, %error, "failed to delete a removed replica's data; will retry");
             }
         }
     }
@@ -314,7 +321,8 @@ impl GroupHost {
         if self.closed.load(Ordering::Acquire) {
             return Ok(());
         }
-        // From here on the member acknowledges nothing. If the leader took it back meanwhile, the second answer says so.
+        // From here on the replica acknowledges nothing. If the leader re-added it in the meantime,
+        // the second response shows that.
         self.registry().remove(id);
         match self.is_member(id).await {
             Ok(false) => {}
@@ -324,19 +332,19 @@ impl GroupHost {
             }
         }
         self.stop_tasks(id);
-        // Before its Raft stops: requests that are under way go on through the others.
+        // Do this before its Raft stops, so that in-flight requests continue through other nodes.
         group.set_remote();
         let raft = group.raft();
         group.set_raft(None);
         if let Some(raft) = raft {
             raft.stop().await;
         }
-        // Neither a snapshot nor a frame of an upload may arrive behind the deletion.
+        // No snapshot or upload frame may arrive after the deletion.
         let _arrivals = group.stop_installing().await;
         group.replica.stage_watches.close();
         let log = self.storage.log.log_state(id);
         let vote = match damaged_log::reason_not_to_vote(group) {
-            // It may have voted in a term that the damaged log does not tell.
+            // It may have voted in a term that the damaged log no longer shows.
             Some(_) => vote_in_unused_term(log.vote, log.last, self.node()),
             None => Ok(log.vote.unwrap_or_default()),
         };
@@ -350,7 +358,7 @@ impl GroupHost {
             _ => end,
         };
         listed.0.insert(id, Hosting::Leaving { vote, acknowledged });
-        // Every reader and writer of the member holds a reference to it.
+        // Every reader and writer of the replica holds a reference to it.
         let deadline = clock::now() + USERS_TIMEOUT;
         let is_used = || Arc::strong_count(group) > 1 || Arc::strong_count(&group.replica) > 1;
         while is_used() && clock::now() < deadline {
@@ -359,17 +367,18 @@ impl GroupHost {
         self.delete_data(id, &mut listed).await
     }
 
-    /// Deletes the data of a group that is leaving. Repeatable.
+    /// Deletes the data of a group that is leaving. Idempotent.
     async fn delete_data(&self, id: GroupId, listed: &mut HostedGroups) -> Result<(), HostError> {
         let Some(Hosting::Leaving { vote, acknowledged }) = listed.0.get(&id).cloned() else {
             return Ok(());
         };
-        // Durable before anything is deleted: a start must not open what is half gone.
+        // Make this durable before deleting anything, so that startup never opens a half-deleted
+        // group.
         self.write(listed).await?;
         group_data::delete(&self.storage, &self.options.data_dir, id, vote).await?;
         listed.0.insert(id, Hosting::Left(acknowledged));
         self.write(listed).await?;
-        tracing::info!(group = %id, "this node has no member of a group any more");
+        tracing::info!(group = %id, "this node no longer hosts a replica of the group");
         Ok(())
     }
 
@@ -379,7 +388,8 @@ impl GroupHost {
         Ok(self.ask_members(id).await?.contains(&self.node().0))
     }
 
-    /// The members of a group, as its leader on this or another node names them. A majority confirmed the leader after this call.
+    /// A group's members according to its leader, on this or another node. A majority confirmed the
+    /// leader after this call began.
     pub(crate) async fn members(&self, id: GroupId) -> Result<Vec<u64>, HostError> {
         match self.members_as_leader(id).await {
             Ok(members) => Ok(members),
@@ -387,7 +397,7 @@ impl GroupHost {
         }
     }
 
-    /// As the leader on another node names them.
+    /// The members according to a leader on another node.
     async fn ask_members(&self, group: GroupId) -> Result<Vec<u64>, HostError> {
         let unknown = |why: String| HostError::MembersUnknown { group, why };
         let peers = self.peers.as_ref();
@@ -399,7 +409,7 @@ impl GroupHost {
         });
         nodes.retain(|node| *node != self.node());
         let mut why = "there is no other node".to_owned();
-        // All at once: those that do not lead say so, and a dead one delays nobody.
+        // Query all nodes at once: non-leaders say so, and a dead node causes no delay.
         let asked = nodes.into_iter().map(|node| {
             let question = ask::What::Members(peer::Members {});
             peers.ask(node, group, question, MEMBERS_ANSWER_TIMEOUT)
@@ -409,14 +419,14 @@ impl GroupHost {
             match answer {
                 Ok(reply::What::Members(are)) if are.refused.is_empty() => return Ok(are.nodes),
                 Ok(reply::What::Members(are)) => why = are.refused,
-                Ok(_) => why = "the peer answered another question".to_owned(),
+                Ok(_) => why = "the peer sent an unexpected response".to_owned(),
                 Err(error) => why = error.to_string(),
             }
         }
         Err(unknown(why))
     }
 
-    /// As this node's member names them, if it leads.
+    /// The members according to the local replica, if it is the leader.
     async fn members_as_leader(&self, id: GroupId) -> Result<Vec<u64>, HostError> {
         let group = self.registry().get(id)?;
         let raft = group.raft().ok_or(HostError::NotLeader(id))?;
@@ -528,7 +538,8 @@ impl NodeService for Weak<GroupHost> {
     }
 }
 
-/// Clears the leader's memory at the beginning of each term that this member leads: it is valid for one term.
+/// Clears the leader's in-memory state at the start of each term that this replica leads, because
+/// it is valid for one term only.
 async fn follow_terms(group: Arc<Group>) {
     let mut known = 0;
     loop {

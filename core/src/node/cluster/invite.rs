@@ -1,8 +1,9 @@
-//! A disk gets its id in the cluster before it has ever run there. Then it starts under that id and joins (`joining`).
+//! Assigns a node ID to a disk before it first runs in the cluster. It then starts with that ID and
+//! joins (`joining`).
 //!
 //! Always true:
-//! * the same disk gets the same id, however often it asks;
-//! * a node whose place is taken is removed first, for ever.
+//! * the same disk always gets the same ID;
+//! * a node that is being replaced is permanently removed first.
 
 use bytes::Bytes;
 use minikv_proto::entry as wire;
@@ -15,7 +16,7 @@ use crate::state::entry::Body;
 use crate::types::{KvError, Refusal};
 
 impl Node {
-    /// Where the nodes of the cluster are reached, as far as this one knows. Takes no majority.
+    /// The addresses of the cluster's nodes, as known to this node. Needs no majority.
     pub fn addresses(&self) -> Vec<(u64, String)> {
         let Some(transport) = &self.transport else {
             return Vec::new();
@@ -27,19 +28,20 @@ impl Node {
             .collect()
     }
 
-    /// Data groups of the cluster, beside group 0.
+    /// The cluster's number of data groups, excluding group 0.
     pub fn data_groups(&self) -> u16 {
         self.identity.data_groups
     }
 
-    /// Whether the clock of a machine that wants to join is wrong: the milliseconds by which it is ahead of those of the majority.
-    /// `ahead_ms`: of this node's.
+    /// If a joining machine's clock is wrong, the milliseconds by which it is ahead of the
+    /// majority's clocks. `ahead_ms` is its offset from this node's clock.
     pub fn clock_error_of(&self, ahead_ms: i64) -> Option<i64> {
         let known = &self.router.cluster_cache;
         known.clock_error_of_stranger(self.identity.node, ahead_ms)
     }
 
-    /// Gives a disk an id. `replaces`: a node that is lost for good; the new one takes its place in every group.
+    /// Assigns an ID to a disk. `replaces`: a permanently lost node that the new one replaces in
+    /// every group.
     pub async fn invite(
         &self,
         presence: &Presence,

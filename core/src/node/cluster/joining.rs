@@ -5,9 +5,9 @@
 //!     it knows the cluster ── leaders ask it to host members of groups (`hosting`)
 //! ```
 //! Always true:
-//! * the name of the disk is drawn once, and is on the disk before it is sent. So the cluster admits the same disk again, and never
-//!   another one under the same node id;
-//! * a node repeats the question at every start. For an admitted node that changes nothing.
+//! * the disk's name is generated once and stored before it is sent, so the cluster admits the same
+//!   disk again but never a different disk with the same node ID;
+//! * a node repeats the request at every startup. For an admitted node, that changes nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,10 +37,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The node's row may change between reading and writing it.
 const MAX_TRIES: usize = 8;
 
-/// What this node asks to be in the directory.
+/// The directory row that this node requests.
 fn row_of(identity: &Identity, presence: &Presence) -> row::Node {
     let disk = match identity.disk.is_empty() {
-        // A founder. Nobody asked for its disk's name when it began.
+        // A founder, whose identity has no disk name.
         true => &presence.disk,
         false => &identity.disk,
     };
@@ -54,7 +54,8 @@ fn row_of(identity: &Identity, presence: &Presence) -> row::Node {
     }
 }
 
-/// A founder tells the directory its address, zone and disk. Returns when that is committed, which takes a majority.
+/// Registers a founder's address, zone and disk in the directory. Returns once that is committed,
+/// which requires a majority.
 pub(crate) async fn present(router: &Router, identity: &Identity, presence: &Presence) {
     if presence.disk.is_empty() {
         return;
@@ -65,7 +66,8 @@ pub(crate) async fn present(router: &Router, identity: &Identity, presence: &Pre
     }
 }
 
-/// Asks until the cluster has admitted this node and the node knows the cluster's groups. Ends early if the node is refused.
+/// Retries until the cluster has admitted this node and the node knows the cluster's groups.
+/// Returns early if the node is rejected.
 pub(crate) async fn join(
     router: Arc<Router>,
     identity: Identity,
@@ -77,7 +79,8 @@ pub(crate) async fn join(
     let this = row_of(&identity, &presence);
     let mut turn = 0;
     loop {
-        // Who leads group 0 needs nobody to admit it. There may be nobody: the others are lost.
+        // The leader of group 0 admits itself. There may be no other node to do it, if the others
+        // are lost.
         let directory = router.groups.find(GroupId::DIRECTORY);
         if directory.is_some_and(|directory| directory.leads())
             && let Ok(peer::Joined { node: Some(_), .. }) = admit(&router, this.clone()).await
@@ -110,7 +113,7 @@ pub(crate) async fn join(
                     });
                     break;
                 }
-                Ok(_) => tracing::debug!("the peer answered another question"),
+                Ok(_) => tracing::debug!("the peer sent an unexpected response"),
                 Err(error) => tracing::debug!(%error, "not admitted yet"),
             }
         }
@@ -120,7 +123,7 @@ pub(crate) async fn join(
     know_groups(&router).await;
 }
 
-/// Returns once this node has heard how many groups the cluster has.
+/// Returns once this node knows how many groups the cluster has.
 pub(crate) async fn know_groups(router: &Router) {
     while router.load_initial_map().is_none() {
         clock::sleep(RETRY_DELAY).await;
@@ -166,6 +169,6 @@ pub(crate) async fn admit(router: &Router, asked: row::Node) -> Result<peer::Joi
             other => return Err(unexpected(other)),
         }
     }
-    let why = format!("the row of node {id} changes too fast");
+    let why = format!("the directory row of node {id} is changing too quickly");
     Err(KvError::Unavailable(why).into())
 }

@@ -1,92 +1,93 @@
-//! How a cluster goes on after nodes were lost for good, and the majority with them. Plain code, without clock or network.
+//! Plans how a cluster continues after permanently losing a majority of its nodes. Pure code, with
+//! no clock or network.
 //!
 //! ```text
-//!   what each survivor has of each group ──> who takes the group over, and with whom ── or why not
+//!   each survivor's copy of each group ──> the node that takes the group over and its new members, or the reason why not
 //! ```
 //! Always true:
-//! * the survivor with the most advanced log takes a group over. It has every committed entry that any survivor has, for the same
-//!   reason for which a leader that Raft elects has them;
-//! * the other survivors of the group stay members. Nothing commits without a majority of the survivors, so no two of them go on
-//!   alone;
-//! * a group that still has a majority is left as it is;
-//! * one survivor, the one with the lowest id, decides for all. Two operators cannot make two clusters.
+//! * the survivor with the most advanced log takes over a group. It has every committed entry that
+//!   any survivor has, for the same reason that an elected Raft leader does;
+//! * the group's other survivors remain members. Nothing commits without a majority of the
+//!   survivors, so no two of them can continue separately;
+//! * a group that still has a majority is left unchanged;
+//! * the survivor with the lowest ID decides for all, so two operators cannot create two clusters.
 //!
-//! Elsewhere: who asks and who acts (`recover`), what the entry does (`state::giving_up`), who is refused afterwards
-//! (`boot::recovered`).
+//! Elsewhere: gathering state and executing the plan (`recover`), the effect of the entry
+//! (`state::giving_up`), rejecting lost nodes afterward (`boot::recovered`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use minikv_proto::peer;
 
-/// Ids of later nodes begin with the next thousand: lost nodes may have admitted some that no survivor has heard of.
+/// New node IDs start at the next thousand, because lost nodes may have admitted nodes that no
+/// survivor knows about.
 const IDS_LEFT_OUT: u64 = 1_000;
 
-/// What an operator is shown before nodes are given up.
+/// The plan that is shown to an operator before nodes are declared lost.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecoveryPlan {
-    /// The incarnation that the cluster gets. Another one by the time it is carried out: somebody was faster.
+    /// The cluster's new incarnation. If it differs by the time the plan is executed, another
+    /// recovery ran first.
     pub incarnation: u64,
     pub lost: Vec<u64>,
-    /// The nodes that go on.
+    /// The nodes that continue.
     pub survivors: Vec<u64>,
     pub groups: Vec<RecoveredGroup>,
     pub(crate) next_node: u64,
 }
 
-/// A group that goes on without the lost nodes.
+/// A group that continues without the lost nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecoveredGroup {
     pub group: u16,
-    /// The survivor that has most of it.
+    /// The survivor with the most advanced log.
     pub node: u64,
     /// All survivors that have it.
     pub members: Vec<u64>,
-    /// Every write up to this time is there, in milliseconds since 1970. What the lost nodes acknowledged later is lost. `None`: not
-    /// known.
+    /// All writes up to this Unix time in milliseconds are preserved. Writes that the lost nodes
+    /// acknowledged later are lost. `None`: unknown.
     pub complete_until_ms: Option<u64>,
     /// Contents that only the lost nodes had.
     pub missing_contents: u64,
 }
 
-/// Why no node is given up. Each message says what to do.
+/// Why recovery was rejected. Each message says what to do.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecoveryRefused {
     #[error("there is no node {node}; the cluster has nodes {}", list(.known))]
     NoSuchNode { node: u64, known: Vec<u64> },
-    #[error("node {0} is the one that you ask; name only nodes that are lost")]
+    #[error("node {0} is the node that you are connected to; list only nodes that are lost")]
     AsksItself(u64),
-    #[error("this is a gateway, which keeps no data; run this command on a node that is left")]
+    #[error("this is a gateway, which stores no data; run this command on a surviving node")]
     IsGateway,
     #[error(
-        "node {node} is not lost: it answers node {by}. If it is to be given up all the same, switch it off first, for good"
+        "node {node} is not lost: it responds to node {by}. To give it up anyway, shut it down permanently first"
     )]
     Answers { node: u64, by: u64 },
     #[error(
-        "node {node} is not named as lost, and does not answer: {why}. Start it; if it is lost for good, name it, too"
+        "node {node} is not listed as lost but is not responding: {why}. Start it, or list it too if it is permanently lost"
     )]
     Silent { node: u64, why: String },
     #[error(
-        "nodes {} are left; run this command on node {first}, which decides for all of them",
+        "the surviving nodes are {}; run this command on node {first}, which decides for all of them",
         list(.all)
     )]
     AskFirst { first: u64, all: Vec<u64> },
     #[error(
-        "a majority is left, so nothing has to be given up. Put a new node in the place of a lost one: minikv server --join \
-         TOKEN@HOST:9002 --replace NODE"
+        "a majority is left, so no recovery is needed. Replace a lost node with a new one: minikv server --join TOKEN@HOST:9002 --replace NODE"
     )]
     HasMajority,
     #[error(
-        "no node that is left has a copy of groups {}. Going on without them is not supported yet; bring back a node that has \
-         them, or restore a backup",
+        "no surviving node has a copy of groups {}. Recovering without them is not supported yet; bring back a node that has them, or restore a backup",
         list(.groups)
     )]
     NoCopy { groups: Vec<u16> },
-    #[error("group {group} cannot go on from its copy on node {node}: {why}")]
+    #[error("group {group} cannot be recovered from its copy on node {node}: {why}")]
     Unusable { group: u16, node: u64, why: String },
-    #[error("the cluster has changed since it was looked at; look again")]
+    #[error("the cluster has changed since the recovery was planned; run the command again to get a new plan")]
     Changed,
-    /// Some of it may be done.
-    #[error("{0}. Run the same command again: it goes on from there")]
+    /// The recovery may be partly done.
+    #[error("{0}. Run the same command again to resume")]
     Failed(String),
 }
 
@@ -105,7 +106,7 @@ pub(crate) fn is_majority(voters: &[peer::Voters], left: &BTreeSet<u64>) -> bool
         })
 }
 
-/// Plans for the survivors, by what each of them said. `this`: the one that was asked.
+/// Plans the recovery from each survivor's report. `this` is the node that received the command.
 pub(crate) fn plan(
     this: u64,
     lost: &BTreeSet<u64>,
@@ -172,7 +173,7 @@ fn recovered_group(
         let last = copy.last.unwrap_or_default();
         (last.term, last.index)
     };
-    // Of two equal ones the lower id.
+    // On a tie, the lower ID wins.
     let best = copies
         .iter()
         .max_by_key(|(node, copy)| (end(copy), std::cmp::Reverse(*node)));
@@ -182,7 +183,8 @@ fn recovered_group(
     if is_majority(&best.voters, left) {
         return Ok(Fate::HasMajority);
     }
-    // Also of the others: what a damaged log has lost may be newer than all that is left.
+    // Check the other copies too: entries lost from a damaged log may be newer than anything that
+    // survives.
     if let Some((node, copy)) = copies.iter().find(|(_, copy)| !copy.trouble.is_empty()) {
         return Err(RecoveryRefused::Unusable {
             group,
@@ -192,7 +194,7 @@ fn recovered_group(
     }
     let voters = best.voters.iter().flat_map(|set| &set.nodes);
     let voters = voters.filter(|voter| copies.iter().any(|(node, _)| node == *voter));
-    // A learner may have most of it.
+    // A learner may have the most advanced log.
     let members: BTreeSet<u64> = voters.copied().chain([node]).collect();
     Ok(Fate::TakenOver(RecoveredGroup {
         group,
@@ -244,7 +246,7 @@ mod tests {
     const FIVE: &[u64] = &[1, 2, 3, 4, 5];
 
     #[test]
-    fn the_last_of_three_nodes_takes_over_everything() {
+    fn last_of_three_nodes_takes_over_every_group() {
         let here = survey(&[(0, 3, 50, THREE), (1, 4, 70, THREE)]);
         let plan = planned(3, &[1, 2], &[(3, here)]).unwrap();
         assert_eq!((plan.incarnation, plan.next_node), (1, 1001));
@@ -261,7 +263,7 @@ mod tests {
 
     /// A later term counts for more than a longer log, as in an election.
     #[test]
-    fn of_two_survivors_the_one_with_the_most_advanced_log_takes_over() {
+    fn survivor_with_the_most_advanced_log_takes_over() {
         let one = survey(&[(0, 3, 50, FIVE), (1, 4, 71, FIVE)]);
         let four = survey(&[(0, 4, 48, FIVE), (1, 4, 70, FIVE)]);
         let said = [(1, one), (4, four)];
@@ -279,14 +281,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_given_up_as_long_as_a_majority_is_left() {
+    fn recovery_is_rejected_while_a_majority_survives() {
         let here = || survey(&[(0, 3, 50, THREE), (1, 4, 70, THREE)]);
         let refused = planned(1, &[3], &[(1, here()), (2, here())]);
         assert_eq!(refused, Err(RecoveryRefused::HasMajority));
     }
 
     #[test]
-    fn a_node_that_answers_is_not_lost() {
+    fn responding_node_is_not_lost() {
         let here = peer::Surveyed {
             answering: vec![2],
             ..survey(&[(0, 3, 50, THREE), (1, 4, 70, THREE)])
@@ -298,21 +300,22 @@ mod tests {
         );
     }
 
-    /// Whatever this cannot do yet is refused before anything changes.
+    /// Unsupported cases are rejected before anything changes.
     #[test]
-    fn a_group_that_nobody_has_or_that_is_damaged_is_named() {
+    fn missing_or_damaged_group_is_named_in_the_error() {
         let refused = planned(1, &[2, 3], &[(1, survey(&[(0, 3, 50, THREE)]))]);
         assert_eq!(refused, Err(RecoveryRefused::NoCopy { groups: vec![1] }));
         let mut damaged = survey(&[(0, 3, 50, THREE), (1, 4, 70, THREE)]);
         damaged.copies[1].trouble = "its vote is lost".to_owned();
         let refused = planned(1, &[2, 3], &[(1, damaged)]).unwrap_err();
-        let why = "group 1 cannot go on from its copy on node 1: its vote is lost";
+        let why = "group 1 cannot be recovered from its copy on node 1: its vote is lost";
         assert_eq!(refused.to_string(), why);
     }
 
-    /// The first attempt was cut off after group 0, or the lost nodes were the majority of a few groups only.
+    /// The first attempt was interrupted after group 0, or the lost nodes formed a majority in only
+    /// some groups.
     #[test]
-    fn groups_that_have_a_majority_are_left_as_they_are() {
+    fn groups_with_a_majority_are_left_unchanged() {
         let partly = survey(&[(0, 3, 50, &[1]), (1, 4, 70, THREE)]);
         let plan = planned(1, &[2, 3], &[(1, partly)]).unwrap();
         let groups: Vec<_> = plan.groups.iter().map(|one| one.group).collect();

@@ -1,7 +1,7 @@
 //! Whether this node reaches a majority, for readiness probes.
 //!
-//! Always true: a node is ready as long as a linearizable read of group 0 succeeded within the last five seconds. Every request
-//! begins with such a read, so that is what a client would find out.
+//! Always true: a node is ready if a linearizable read of group 0 succeeded within the last five
+//! seconds. Every request begins with such a read, so this matches what a client would see.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl Majority {
     /// Reads at an interval until dropped.
     pub(crate) async fn watch(self: Arc<Self>, router: Arc<Router>) {
         loop {
-            // Through another node if this one has no member of group 0.
+            // Goes through another node if this one has no replica of group 0.
             let read = async { router.directory()?.query(read::cluster).await.map(drop) };
             if let Ok(Ok(())) = clock::timeout(READ_TIMEOUT, read).await {
                 *self.last_seen.lock() = clock::now();
@@ -41,12 +41,12 @@ impl Majority {
         }
     }
 
-    /// The error says for how long there has been none.
+    /// The error says how long there has been no majority.
     pub(crate) fn check(&self) -> Result<(), String> {
         let without = clock::now() - *self.last_seen.lock();
         match without > READY_WITHOUT {
             true => Err(format!(
-                "no majority of the cluster answers since {} s; what needs one waits",
+                "no majority of the cluster has responded for {} s; requests that need one are waiting",
                 without.as_secs()
             )),
             false => Ok(()),

@@ -1,19 +1,19 @@
-//! How a node becomes part of a cluster, which groups lie on it, and how it leaves.
+//! How a node joins a cluster, which groups it hosts, and how it leaves.
 //!
 //! ```text
 //!   founding            the first entries of a new cluster
 //!   invite              a new disk gets its id
 //!   joining             an empty disk becomes a node of an existing one
-//!   follow_directory    who is in the cluster and where groups are to lie, and what this node does about it
-//!   hosting             members of groups come to this node and leave it;  hosted_file, group_data: what the disk has of them
-//!   majority            whether a majority answers
-//!   operator            what an operator asks for: list, drain, remove, upgrade
+//!   follow_directory    tracks the cluster's nodes and group placement, and acts on changes
+//!   hosting             adds and removes this node's replicas;  hosted_file, group_data: their state on disk
+//!   majority            whether a majority is reachable
+//!   operator            operator commands: list, drain, remove, upgrade
 //!   overview            the actual state of all nodes and groups;  report: what each node contributes to it
-//!   lost_majority       the nodes that are left go on without those that are lost: who leads them;  recover: how
-//!   rebalance           who leads, and where groups lie, evenly over the nodes
-//!   upgrade             raising the cluster version, after which older builds are refused
+//!   lost_majority       plans how the survivors continue without the lost nodes;  recover: executes the plan
+//!   rebalance           spreads leaders and groups evenly across the nodes
+//!   upgrade             raises the cluster version, after which older builds are rejected
 //! ```
-//! Elsewhere: where groups are to lie (`shard::planner`), how a group changes its members (`leader::membership_driver`).
+//! Elsewhere: group placement (`shard::planner`), membership changes (`leader::membership_driver`).
 
 pub(crate) mod follow_directory;
 pub(crate) mod founding;

@@ -1,9 +1,10 @@
-//! What an operator asks for through any node: list the cluster's nodes, drain one, remove one.
+//! Operator commands, available through any node: list the cluster's nodes, drain a node, remove a
+//! node.
 //!
 //! Always true:
-//! * a node is removed only when no group has a member there. By force it is removed anyway: that is for a node that is lost, and
-//!   data that only this node held is lost with it;
-//! * every refusal says what to do instead.
+//! * a node is removed only when it hosts no replicas, unless removal is forced. Forcing is meant
+//!   for a lost node, and loses any data that only that node held;
+//! * every rejection says what to do instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +28,7 @@ use crate::types::{KvError, Refusal};
 /// The node's row may change between reading and writing it.
 const MAX_TRIES: usize = 16;
 
-/// A node as the directory has it.
+/// A node as recorded in the directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterNode {
     pub id: u64,
@@ -36,7 +37,7 @@ pub struct ClusterNode {
     pub zone: String,
     /// Share of the groups that the node takes, relative to the others.
     pub weight: u32,
-    /// The groups that are to lie on it.
+    /// The groups assigned to it.
     pub groups: Vec<u16>,
 }
 
@@ -61,20 +62,19 @@ impl ClusterNode {
 /// Why the cluster was not changed. Each message says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    #[error("there is no node {0} in this cluster; look at its status for those there are")]
+    #[error("there is no node {0} in this cluster; check the cluster's status for its nodes")]
     NoSuchNode(u64),
-    #[error("node {0} was removed before; an empty disk joins under a new id")]
+    #[error("node {0} has already been removed; an empty disk can join with a new ID")]
     Gone(u64),
-    /// Groups still have members there.
+    /// The node still hosts replicas.
     #[error(
-        "node {node} still has members of groups {}; drain it and wait until it has none, or, if it is lost for \
-         good, remove it by force", list(.groups)
+        "node {node} still has replicas of groups {}; drain it and wait until it has none, or, if it is \
+         permanently lost, remove it by force", list(.groups)
     )]
     StillHolds { node: u64, groups: Vec<u16> },
     /// Its groups could not move to other nodes.
     #[error(
-        "{left} active nodes would stay and groups need {needed}; let another node join first, or, if this one is lost for \
-         good, remove it by force"
+        "only {left} active nodes would remain, but groups need {needed}; let another node join first, or, if this one is permanently lost, remove it by force"
     )]
     TooFew {
         /// Active nodes without this one.
@@ -84,42 +84,39 @@ pub enum ClusterError {
     },
     /// Not all nodes run the newest build.
     #[error(
-        "node {node} runs a minikv that reads cluster version {reads}, and others read {newest}; start the newer minikv there, then \
-         upgrade again"
+        "node {node} runs a minikv that reads cluster version {reads}, but other nodes read {newest}; start the newer minikv there, then upgrade again"
     )]
     OldBuild {
         node: u64,
         reads: ClusterVersion,
-        /// Of any node.
+        /// The newest version that any node supports.
         newest: ClusterVersion,
     },
     #[error(
-        "the gateway at {address} runs a minikv that reads cluster version {reads}, and others read {newest}; start the newer minikv \
-         there, then upgrade again"
+        "the gateway at {address} runs a minikv that reads cluster version {reads}, but other nodes read {newest}; start the newer minikv there, then upgrade again"
     )]
     OldGateway {
         address: String,
         reads: ClusterVersion,
-        /// Of any node.
+        /// The newest version that any node supports.
         newest: ClusterVersion,
     },
-    /// Without an answer of every node nothing is upgraded: it may run an older build.
+    /// An upgrade needs a response from every node, because a silent one may run an older build.
     #[error(
-        "node {node} does not say which cluster version it reads ({why}); start it, or, if it is lost for good, remove it by \
-         force, then upgrade again"
+        "node {node} did not report which cluster version it reads ({why}); start it, or, if it is permanently lost, remove it by force, then upgrade again"
     )]
     NoVersion { node: u64, why: String },
-    #[error("a cluster keeps 3 or 5 copies of everything, and not {0}")]
+    #[error("the replica count must be 3 or 5, not {0}")]
     NoReplicas(usize),
     /// Copies are not deleted.
     #[error(
-        "everything has {has} copies already, and minikv does not delete any to have {wanted}; leave the number as it is"
+        "cannot reduce the replica count to {wanted}: groups already have {has} copies, and minikv does not delete any"
     )]
     MoreCopies { has: usize, wanted: usize },
-    /// Group 0 refused the change.
+    /// Group 0 rejected the change.
     #[error("{0}")]
     Refused(String),
-    /// Group 0 did not answer, or the outcome is unknown.
+    /// Group 0 did not respond, or the outcome is unknown.
     #[error(transparent)]
     Kv(#[from] KvError),
 }
@@ -143,7 +140,8 @@ impl Node {
         Ok(ClusterNode::all(&self.directory_now().await?))
     }
 
-    /// Moves all groups of a node to others. The node serves meanwhile. Returns when that is decided, not when it is done.
+    /// Moves all of a node's groups to other nodes while it keeps serving. Returns once the drain
+    /// is committed, not when it completes.
     pub async fn drain(&self, node: u64) -> Result<(), ClusterError> {
         enough_without(&self.directory_now().await?, node)?;
         self.change(node, NodeState::Draining, false).await
@@ -154,13 +152,14 @@ impl Node {
         self.change(node, NodeState::Active, false).await
     }
 
-    /// Removes a node from the cluster for ever. `forced`: also one that groups have members on, because it is lost.
+    /// Permanently removes a node from the cluster. `forced`: remove it even if it still hosts
+    /// replicas, because it is lost.
     pub async fn remove(&self, node: u64, forced: bool) -> Result<(), ClusterError> {
         if !forced {
             let known = self.directory_now().await?;
             enough_without(&known, node)?;
-            // First where groups are to lie, then where they do. A leader that adds a member looks in the other order, so that
-            // one of the two notices the other.
+            // Check planned placement first, then actual membership. A leader that adds a member
+            // checks in the opposite order, so one of the two always notices the other.
             let placed = known.placements.iter();
             let placed = placed.filter(|(_, placed)| placed.nodes.contains(&node));
             let mut groups: Vec<u16> = placed.map(|(group, _)| group.0).collect();
@@ -184,15 +183,15 @@ impl Node {
         self.identity.node.0
     }
 
-    /// The leader of each group that has a member here, as far as it knows.
+    /// The leader of each locally hosted group, as known to the local replica.
     pub fn leaders(&self) -> BTreeMap<u16, u64> {
         let groups = self.router.groups.all();
         let led = groups.filter_map(|group| Some((group.id.0, group.raft()?.leader()?.0)));
         led.collect()
     }
 
-    /// Lets all nodes write what the newest build that each of them runs can read. Older builds are refused from then on. Returns the
-    /// cluster version after that.
+    /// Raises the cluster version to the newest one that all nodes support. Older builds are
+    /// rejected from then on. Returns the new cluster version.
     pub async fn upgrade_cluster(&self) -> Result<ClusterVersion, ClusterError> {
         let version = upgrade::raise(&self.host, None).await?;
         if let Err(error) = upgrade::upgrade_feeds(&self.host, self.router.data_groups()?).await {
@@ -215,7 +214,8 @@ impl Node {
             .collect()
     }
 
-    /// The voters of each group that has a member here and changes none at this moment, as far as that member knows.
+    /// The voters of each locally hosted group with no membership change in progress, as known to
+    /// the local replica.
     pub fn settled_voters(&self) -> BTreeMap<u16, Vec<u64>> {
         let mut all = BTreeMap::new();
         for group in self.router.groups.all() {
@@ -231,7 +231,7 @@ impl Node {
         all
     }
 
-    /// The members of each group that has one here, as this node's replica names them.
+    /// The members of each locally hosted group, according to the local replica.
     pub fn members(&self) -> BTreeMap<u16, Vec<(u64, MemberRole)>> {
         let mut all = BTreeMap::new();
         for group in self.router.groups.all() {
@@ -245,8 +245,8 @@ impl Node {
         all
     }
 
-    /// How many runs of chunks each node still has to fetch, by group, as this node's replicas know it. An error: this node cannot read
-    /// its rows, and does not know.
+    /// For each group, how many chunk runs each node still has to fetch, according to the local
+    /// replica. An error means that this node cannot read the group's rows.
     pub fn missing_copies(&self) -> BTreeMap<u16, Result<BTreeMap<u64, u64>, EngineError>> {
         let mut all = BTreeMap::new();
         for group in self.router.groups.all() {
@@ -259,7 +259,7 @@ impl Node {
         all
     }
 
-    /// Who or what holds up changes of members, a line for each group that this node leads.
+    /// The cause of each blocked membership change, one message per group that this node leads.
     pub fn waiting_changes(&self) -> Vec<String> {
         let groups = self.router.groups.all();
         let waiting = groups.filter_map(|group| {
@@ -323,5 +323,5 @@ pub(crate) async fn change_state(
             }
         }
     }
-    Err(KvError::Unavailable("the node changes too fast".to_owned()).into())
+    Err(KvError::Unavailable("the node's state is changing too quickly".to_owned()).into())
 }

@@ -79,7 +79,7 @@ pub struct GroupOverview {
     pub members: BTreeMap<u64, MemberRole>,
     /// A majority of its voters is up and serves it.
     pub quorum: bool,
-    /// The planned nodes vote, and no others.
+    /// The voters are exactly the planned nodes.
     pub settled: bool,
     /// Runs of chunks that each node still has to fetch.
     pub missing_copies: BTreeMap<u64, u64>,
@@ -118,7 +118,8 @@ impl Node {
         })
     }
 
-    /// Does both at once, and stops waiting for group 0 when the reports show that it has no quorum.
+    /// Reads both concurrently, and stops waiting for group 0 when the reports show that it has no
+    /// quorum.
     async fn read_directory_and_reports(
         &self,
         cached: &ClusterState,

@@ -1,10 +1,13 @@
-//! `minikv rebalance`: what has to move so that all nodes have their share of the work, and moves it.
+//! `minikv rebalance`: plans and makes the moves that give every node its share of the work.
 //!
 //! Always true:
-//! * the plan is made from what the nodes say at that moment. A node that does not answer is left out, and what it leads stays;
-//! * leaderships are handed over one after the other, so that clients wait for one group at a time.
+//! * the plan is based on the nodes' current responses. An unresponsive node is skipped, and the
+//!   groups that it leads keep their leader;
+//! * leadership is transferred one group at a time, so that clients wait for only one group at
+//!   once.
 //!
-//! Elsewhere: where groups are to lie (`shard::planner`, which also acts by itself), who is to lead them (`leader::spread`).
+//! Elsewhere: group placement (`shard::planner`, which also runs automatically), leader selection
+//! (`leader::spread`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +27,7 @@ pub use crate::leader::spread::Handover;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A group goes to other nodes.
+/// A group's move to other nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Move {
     pub group: u16,
@@ -32,17 +35,17 @@ pub struct Move {
     pub to: Vec<u64>,
 }
 
-/// What is uneven in a cluster.
+/// The changes that would balance a cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Rebalance {
     pub moves: Vec<Move>,
     pub leaders: Vec<Handover>,
-    /// Nodes that did not answer.
+    /// Nodes that did not respond.
     pub silent: Vec<u64>,
 }
 
 impl Node {
-    /// What `rebalance` would do now.
+    /// The changes that `rebalance` would make now.
     pub async fn plan_rebalance(&self) -> Result<Rebalance, KvError> {
         let known = self.directory_now().await?;
         let moves = planner::plan(&known)
@@ -70,7 +73,8 @@ impl Node {
         })
     }
 
-    /// Does it. Groups are on their way when this returns. Returns what was decided, with the leaderships that changed.
+    /// Rebalances the cluster. Groups are still moving when this returns. Returns the plan, with
+    /// only the leadership transfers that succeeded.
     pub async fn rebalance(&self) -> Result<Rebalance, KvError> {
         let mut plan = self.plan_rebalance().await?;
         if !plan.moves.is_empty() {
@@ -86,7 +90,7 @@ impl Node {
         Ok(plan)
     }
 
-    /// Who leads each group, and the nodes that did not say.
+    /// Each group's leader, and the nodes that did not respond.
     async fn leaderships(&self, known: &ClusterState) -> (BTreeMap<GroupId, Leadership>, Vec<u64>) {
         let nodes: Vec<NodeId> = known.present().collect();
         let answers = join_all(nodes.iter().map(|node| self.led_by(*node))).await;

@@ -1,17 +1,20 @@
-//! Carries out what `lost_majority` decides: the survivors refuse the lost nodes for ever, and then go on without them.
+//! Executes the plan from `lost_majority`: the survivors permanently reject the lost nodes, then
+//! continue without them.
 //!
 //! ```text
-//!   survivor 1, asked by the operator          every survivor                            the one that takes a group over
-//!   what do you have? ────────────────────────> its copies, which lost nodes answer it
+//!   survivor 1, called by the operator         every survivor                            the node that takes over a group
+//!   survey ───────────────────────────────────> reports its copies, and which lost nodes respond
 //!   plan, confirmed by the operator
-//!   go on without these ──────────────────────> refuses them; on its disk
+//!   continue without these nodes ─────────────> rejects them, durably
 //!   take over group 0, then the others ──────────────────────────────────────────────────> appends the entry and the voters, campaigns
 //! ```
 //! Always true:
-//! * the new incarnation is on the disk of every survivor before anybody campaigns under it;
-//! * each attempt has an incarnation of its own, and a node acts on its newest one only. What an earlier attempt sent is ignored;
-//! * a group that has a majority is never taken over, so the same command can be repeated after a crash anywhere;
-//! * a log loses nothing: entries that were not committed are committed now.
+//! * the new incarnation is on every survivor's disk before any node campaigns under it;
+//! * each attempt has its own incarnation, and a node acts only on its latest one. Messages from
+//!   earlier attempts are ignored;
+//! * a group that has a majority is never taken over, so the same command can be repeated after a
+//!   crash at any point;
+//! * no log entry is discarded: uncommitted entries become committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,37 +47,39 @@ use crate::state::entry::{self, Body};
 use crate::state::read;
 use crate::types::KvError;
 
-/// A node that lives answers this question at once.
+/// A live node responds to this request immediately.
 const LOST_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// A survivor asks the lost nodes before it answers.
+/// A survivor probes the lost nodes before it responds.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(4);
 /// For the other survivors of a group to vote, and for the first entry to be committed.
 const LEAD_TIMEOUT: Duration = Duration::from_secs(20);
 const GO_ON_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Entries at the end of a log among which a command is looked for. Its time says how new the log is.
+/// How many entries at the end of a log to search for a command. Its timestamp shows how recent the
+/// log is.
 const LAST_ENTRIES: [u64; 3] = [1, 16, 256];
 
 impl Node {
-    /// What giving up these nodes would mean. Changes nothing.
+    /// Previews the effect of declaring these nodes lost. Changes nothing.
     pub async fn plan_recovery(&self, lost: &[u64]) -> Result<RecoveryPlan, RecoveryRefused> {
         plan_for(&self.host, lost).await
     }
 
-    /// All other nodes that this one knows of, without those that were removed or given up.
+    /// All other known nodes, except those that were removed or declared lost.
     pub fn other_nodes(&self) -> Vec<u64> {
         let all = present(&self.host).into_iter();
         all.filter(|node| *node != self.id()).collect()
     }
 
-    /// Gives these nodes up for ever, if the cluster still gets this incarnation by that (`plan_recovery`). Returns when it serves again.
+    /// Permanently declares these nodes lost, provided that this still produces the given
+    /// incarnation (`plan_recovery`). Returns when the cluster is serving again.
     pub async fn give_up_nodes(
         &self,
         lost: &[u64],
         incarnation: u64,
     ) -> Result<RecoveryPlan, RecoveryRefused> {
         let (host, lost) = (self.host.clone(), lost.to_vec());
-        // On a task of its own: it goes on if nobody waits for it any more.
+        // Run in a separate task, so that it continues if the caller stops waiting.
         let done = task::spawn(async move {
             let _alone = host.recovering.lock().await;
             let plan = plan_for(&host, &lost).await?;
@@ -92,10 +97,10 @@ impl Node {
 
 fn boots(host: &GroupHost) -> Result<&Arc<BootExchange>, HostError> {
     let boots = host.boots.as_ref();
-    boots.ok_or_else(|| HostError::NotRecovered("this node is alone".to_owned()))
+    boots.ok_or_else(|| HostError::NotRecovered("this node is not part of a cluster".to_owned()))
 }
 
-/// Nodes that were neither removed nor given up, as far as this one has heard.
+/// Known nodes that were neither removed nor declared lost.
 fn present(host: &GroupHost) -> BTreeSet<u64> {
     let known = host.router.cluster_cache.known();
     let heard = host.boots.iter().flat_map(|boots| boots.known_nodes());
@@ -107,7 +112,7 @@ fn present(host: &GroupHost) -> BTreeSet<u64> {
     all.into_iter().map(|node| node.0).collect()
 }
 
-/// Asks all nodes that are not named as lost.
+/// Surveys all nodes that are not listed as lost.
 async fn plan_for(host: &Arc<GroupHost>, lost: &[u64]) -> Result<RecoveryPlan, RecoveryRefused> {
     let this = host.identity.node.0;
     let lost: BTreeSet<u64> = lost.iter().copied().collect();
@@ -126,7 +131,7 @@ async fn plan_for(host: &Arc<GroupHost>, lost: &[u64]) -> Result<RecoveryPlan, R
         let known = said.values().flat_map(|survey| &survey.nodes).copied();
         let known: BTreeSet<u64> = known.collect();
         let ever = host.router.cluster_cache.known().nodes;
-        // An earlier attempt may have given it up.
+        // An earlier attempt may have declared it lost.
         let refused = |node: &u64| boots(host).is_ok_and(|boots| boots.refuses(NodeId(*node)));
         let is_known =
             |node: &u64| known.contains(node) || ever.contains_key(node) || refused(node);
@@ -159,7 +164,7 @@ async fn plan_for(host: &Arc<GroupHost>, lost: &[u64]) -> Result<RecoveryPlan, R
                     said.insert(node, surveyed);
                     continue;
                 }
-                Ok(_) => "it answered another question".to_owned(),
+                Ok(_) => "it sent an unexpected response".to_owned(),
                 Err(error) => error.why,
             };
             return Err(RecoveryRefused::Silent { node, why });
@@ -183,7 +188,7 @@ async fn ask(
     }
 }
 
-/// What this node has of each group, and which of these nodes answer it.
+/// This node's state for each group, and which of the `lost` nodes respond to it.
 pub(crate) async fn survey(host: &Arc<GroupHost>, lost: &[u64]) -> peer::Surveyed {
     let asked = lost.iter().map(|node| async move {
         let question = ask::What::Directory(peer::Directory {});
@@ -233,11 +238,12 @@ fn voters(group: &Group) -> Vec<peer::Voters> {
     .collect()
 }
 
-/// Why the group cannot go on from this copy.
+/// Why the group cannot be recovered from this copy.
 fn trouble(group: &Group) -> Option<String> {
-    // Its rows do not tell: after a restart without a majority they end at the last checkpoint.
+    // Check the log, not the rows: after a restart without a majority, the rows end at the last
+    // checkpoint.
     if group.log.log_state(group.id).last.is_none() {
-        return Some("it had just begun to arrive".to_owned());
+        return Some("it had not received any log entries yet".to_owned());
     }
     if group.floor() > 0 {
         return Some("it had not caught up with the others".to_owned());
@@ -247,17 +253,17 @@ fn trouble(group: &Group) -> Option<String> {
     }
     match group.status() {
         MemberStatus::Serving { .. } if group.has_unreadable_rows() => {
-            Some("rows of it are damaged".to_owned())
+            Some("some of its rows are damaged".to_owned())
         }
         MemberStatus::Serving { .. } => None,
-        MemberStatus::Starting => Some("it is starting; ask again in a moment".to_owned()),
+        MemberStatus::Starting => Some("it is still starting; try again in a moment".to_owned()),
         MemberStatus::ReadOnly(why)
         | MemberStatus::OutOfService(why)
         | MemberStatus::Refused(why) => Some(why),
     }
 }
 
-/// Time of the newest command in the log. 0: there is none among its last entries.
+/// The timestamp of the latest command in the log, or 0 if the last entries contain no command.
 async fn newest_write_ms(group: &Group) -> u64 {
     let Some(last) = group.log.log_state(group.id).last else {
         return 0;
@@ -328,7 +334,7 @@ async fn carry_out(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<(), Hos
     tracing::warn!(
         lost = ?plan.lost,
         incarnation = plan.incarnation,
-        "the cluster goes on without nodes that were given up"
+        "the cluster was recovered and continues without the lost nodes"
     );
     Ok(())
 }
@@ -374,7 +380,7 @@ async fn change_directory(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<
     Ok(())
 }
 
-/// So that no group that goes on asks for members on lost nodes.
+/// Refreshes the cached directory, so that no recovered group requests replicas on lost nodes.
 async fn learn_directory(host: &GroupHost) -> Result<(), HostError> {
     let deadline = clock::now() + LEAD_TIMEOUT;
     loop {
@@ -389,7 +395,7 @@ async fn learn_directory(host: &GroupHost) -> Result<(), HostError> {
     }
 }
 
-/// Refuses the lost nodes from now on, and takes these groups over.
+/// Rejects the lost nodes from now on, and takes over these groups.
 pub(crate) async fn go_on(host: &Arc<GroupHost>, asked: peer::GoOn) -> Result<(), HostError> {
     let recovered = Recovered::of_wire(asked.recovered.as_ref());
     let needed = needed_by(&Body::GiveUpNodes(wire::GiveUpNodes::default()));
@@ -401,7 +407,7 @@ pub(crate) async fn go_on(host: &Arc<GroupHost>, asked: peer::GoOn) -> Result<()
         );
         return Err(HostError::NotRecovered(why));
     }
-    // No member comes or goes meanwhile, and no other attempt takes a group over.
+    // While this is held, no replica is added or removed, and no other attempt takes over a group.
     let _alone = host.listed.lock().await;
     let told = boots(host)?.give_up(&recovered).await;
     told.map_err(|error| HostError::NotRecovered(error.to_string()))?;
@@ -427,7 +433,7 @@ async fn take_over(
     }
     member::stop(group).await;
     let appended = append(group, entry).await;
-    // In any case: its log is as good as before.
+    // Restart even after an error: its log is no worse than before.
     member::start(group).await?;
     appended?;
     let failed = |cause: crate::raft::RaftError| HostError::Raft {
@@ -453,7 +459,7 @@ async fn append(group: &Group, entry: wire::GiveUpNodes) -> Result<(), HostError
     let vote = vote_in_unused_term(state.vote, state.last, group.replica.node).map_err(failed)?;
     let term = decode_vote(vote.clone()).map_err(failed)?.leader_id.term;
     let entries = entries_of_survivors(term, last, command, &members).map_err(failed)?;
-    // First: a log must not end in a later term than the vote.
+    // Save the vote first: a log must not end in a later term than the vote.
     member::until_written(|ack| log.save_vote(id, vote, ack)).await?;
     member::until_written(|ack| log.append(id, entries, ack)).await?;
     Ok(log.sync().await?)

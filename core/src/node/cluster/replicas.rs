@@ -1,8 +1,10 @@
-//! Choosing how many copies the cluster keeps of everything (`state::replicas`).
+//! Sets the cluster's replica count (`state::replicas`).
 //!
 //! Always true:
-//! * a server's setting counts while there is one node. Later it is the cluster's own number that counts, which an operator changes;
-//! * nobody's copies are deleted: the number rises, and is lowered only before groups have as many copies.
+//! * a server's setting applies only while the cluster has one node. After that, the cluster's
+//!   stored count applies, which an operator can change;
+//! * replicas are never deleted: the count can be raised, but lowered only before groups have
+//!   reached it.
 
 use super::operator::ClusterError;
 use crate::group::cluster_cache::ClusterState;
@@ -14,7 +16,7 @@ use crate::types::KvError;
 /// The row may change between reading and writing it.
 const MAX_TRIES: usize = 16;
 
-/// What a server was told at its start: counts if it is alone.
+/// Applies the server's startup setting, if it is the only node.
 pub(crate) async fn choose_at_start(router: &Router, wanted: usize) -> Result<(), ClusterError> {
     let known = router.directory()?.query(ClusterState::read).await?;
     let kept = known.replicas.wanted;
@@ -23,8 +25,7 @@ pub(crate) async fn choose_at_start(router: &Router, wanted: usize) -> Result<()
     }
     if known.present().count() > 1 {
         tracing::warn!(
-            "replicas = {wanted} is ignored: this cluster keeps {kept} copies of everything; to change that: \
-             minikv cluster replicas {wanted}"
+            "replicas = {wanted} is ignored: this cluster's replica count is {kept}; to change it, run: minikv cluster replicas {wanted}"
         );
         return Ok(());
     }
@@ -53,16 +54,17 @@ async fn change(router: &Router, wanted: usize) -> Result<(), ClusterError> {
             other => return Err(KvError::Unavailable(format!("group 0: {other}")).into()),
         }
     }
-    Err(KvError::Unavailable("the cluster changes too fast".to_owned()).into())
+    Err(KvError::Unavailable("the cluster is changing too quickly".to_owned()).into())
 }
 
 impl Node {
-    /// Has the cluster keep so many copies of everything, once it has as many nodes. Returns when that is decided, not when it is done.
+    /// Sets the replica count, which takes effect once the cluster has enough nodes. Returns once
+    /// the change is committed, not when it completes.
     pub async fn set_replicas(&self, wanted: usize) -> Result<(), ClusterError> {
         change(&self.router, wanted).await
     }
 
-    /// How many copies the cluster keeps of everything once it has as many nodes, as far as this node knows.
+    /// The replica count that the cluster keeps once it has enough nodes, as known to this node.
     pub fn wanted_replicas(&self) -> usize {
         let known = &self.router.cluster_cache;
         known.with(|known| known.replicas.wanted)
@@ -78,9 +80,9 @@ mod tests {
     use crate::env::sim::{SimDisk, run};
     use crate::node::NodeOptions;
 
-    /// Nobody has to know the number before there is a second node.
+    /// The count does not have to be final before a second node joins.
     #[test]
-    fn a_store_that_is_alone_takes_the_number_of_copies_of_its_last_start() {
+    fn standalone_node_uses_the_replica_count_of_its_last_start() {
         run(1, async {
             let disk = SimDisk::new(1);
             disk.plant_dir("/").unwrap();

@@ -1,4 +1,4 @@
-//! What one node reports about its disk and its group members, and how another node or a gateway requests that.
+//! A node's report on its disk and replicas, and how another node or a gateway requests it.
 //!
 //! Always true:
 //! * a report is made from local state, so it needs no majority;
@@ -135,7 +135,7 @@ pub(super) async fn request(host: &GroupHost, node: NodeId) -> Response {
     }
 }
 
-/// Uses only requests that every build answers, also for a gateway.
+/// Uses only requests that every build supports, including from a gateway.
 async fn request_leaders(
     peers: &dyn Peers,
     node: NodeId,
@@ -148,7 +148,7 @@ async fn request_leaders(
     };
     let data_groups = u16::try_from(directory.data_groups).unwrap_or(0);
     let groups = (0..=data_groups).map(|group| {
-        // An empty keepalive changes nothing. It fails where the node has no member of the group.
+        // An empty keepalive changes nothing. It fails if the node has no replica of the group.
         let touched = ask(GroupId(group), ask::What::Touch(peer::Touch::default()));
         async move {
             let Ok(reply::What::Touched(touched)) = touched.await else {

@@ -1,16 +1,21 @@
-//! Raising the cluster version, after which entries may contain what older builds cannot read (`state::cluster_version`).
+//! Raises the cluster version, after which entries may contain data that older builds cannot read
+//! (`state::cluster_version`).
 //!
 //! ```text
-//!   every node: what do you read? ── group 0: it is being raised ── every node: no older build may use my disk ── group 0: it is raised
+//!   query each node's version ── group 0: upgrade started ── each node locks out older builds ── group 0: upgrade done
 //! ```
-//! The operator asks for it, or it happens by itself a day after all nodes run the newer build: until then the older one may return.
-//! A node that is alone raises it only as far as a request needs, or when the operator asks. A new cluster has no older build to return
-//! to, so it starts at the newest version that its founders read.
+//! The version is raised on an operator's request, or automatically a day after all nodes run the
+//! newer build. Until then, the older build can be restored. A standalone node raises it only as
+//! far as a request needs, or on an operator's request. A new cluster has no older build to roll
+//! back to, so it starts at the newest version that its founders support.
 //!
 //! Always true:
-//! * when the version has been raised, no node of the cluster can run an older build: each has noted that on its disk before;
-//! * a node that joins meanwhile is asked, too: by this, or by the node that admits it, which looks at the version afterwards;
-//! * whoever raises the version may stop at any point. The next leader of group 0 goes on.
+//! * once the version is raised, no node in the cluster can run an older build, because each has
+//!   already recorded that on its disk;
+//! * a node that joins during an upgrade is checked too, either here or by the node that admits it,
+//!   which rereads the version afterward;
+//! * the node that raises the version may stop at any point. The next leader of group 0 resumes the
+//!   upgrade.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -40,9 +45,9 @@ use crate::state::entry::Body;
 use crate::types::KvError;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// A node writes four times to its disk before it answers.
+/// A node writes to its disk four times before it responds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The older build may return for so long.
+/// The rollback window for the older build.
 const MAY_RETURN_MS: u64 = 24 * 3600 * 1000;
 /// How long a new cluster waits for all its founders to report their versions.
 const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -84,16 +89,16 @@ impl Node {
     }
 }
 
-/// What the leader of group 0 does about the version on its own account.
+/// An automatic upgrade step, taken by the leader of group 0.
 #[derive(Clone, PartialEq, Debug)]
 enum Step {
     Nothing,
-    /// Note since when all nodes can read this version.
+    /// Record since when all nodes have supported this version.
     Note(row::ClusterVersion),
     Raise,
 }
 
-/// `newest`: what all nodes can read.
+/// `newest`: the newest version that all nodes support.
 fn next_step(known: &VersionRow, newest: ClusterVersion, now_ms: u64) -> Step {
     let row = &known.row;
     let readable = match newest > known.version() {
@@ -101,7 +106,7 @@ fn next_step(known: &VersionRow, newest: ClusterVersion, now_ms: u64) -> Step {
         false => 0,
     };
     if row.next > known.version().0 && readable >= row.next {
-        // Somebody began, and stopped.
+        // An earlier upgrade was interrupted.
         return Step::Raise;
     }
     if row.readable != readable || (row.next != 0 && readable < row.next) {
@@ -118,7 +123,7 @@ fn next_step(known: &VersionRow, newest: ClusterVersion, now_ms: u64) -> Step {
     }
 }
 
-/// Looks after the version for as long as the node runs.
+/// Manages the cluster version for as long as the node runs.
 pub(crate) async fn run(host: Weak<GroupHost>, job: Job) {
     loop {
         let Some(cluster_cache) = host.upgrade().map(|host| host.router.cluster_cache.clone())
@@ -209,14 +214,15 @@ pub(super) async fn set_initial_version(
 async fn look(host: &Arc<GroupHost>) -> Result<(), ClusterError> {
     let cache = &host.router.cluster_cache;
     let directory = host.router.groups.find(GroupId::DIRECTORY);
-    // Nothing is asked or read as long as this build knows no newer version.
+    // Send no requests and read nothing while this build knows no newer version.
     if host.options.newest_version <= cache.version() || !directory.is_some_and(|one| one.leads()) {
         return Ok(());
     }
     let (known, nodes) = read(host).await?;
     cache.learn_version(known.version());
     if nodes == [host.identity.node] {
-        // No further than needed: every step locks out another build that the operator may want to return to.
+        // No further than needed: every step locks out another build that the operator may want to
+        // roll back to.
         let wanted = cache.wanted_version();
         if wanted > known.version() {
             raise(host, Some(wanted)).await?;
@@ -261,7 +267,8 @@ pub(crate) async fn raise(
             ..known.row
         };
         if next != known.row {
-            // Read again: `nodes` must have everybody who joined without being asked for this version.
+            // Read again: `nodes` must include every node that joined without being checked for
+            // this version.
             write(host, next, known.revision).await?;
             continue;
         }
@@ -276,16 +283,16 @@ pub(crate) async fn raise(
         if write(host, raised, known.revision).await? {
             tracing::info!(
                 version = to.0,
-                "the cluster version was raised; older builds are refused"
+                "raised the cluster version; older builds can no longer run in this cluster"
             );
             host.router.cluster_cache.learn_version(to);
             return Ok(to);
         }
     }
-    Err(KvError::Unavailable("the cluster changes too fast".to_owned()).into())
+    Err(KvError::Unavailable("the cluster is changing too quickly".to_owned()).into())
 }
 
-/// Admits a node that can read what entries may contain.
+/// Admits a node if it supports the cluster's version.
 pub(crate) async fn admit(
     host: &Arc<GroupHost>,
     asked: row::Node,
@@ -322,8 +329,8 @@ pub(crate) async fn admit(
     }
 }
 
-/// Keeps builds that do not read this version from this node's disk. Returns the newest version that this one reads; if that is
-/// older, nothing has changed.
+/// Locks builds that do not support `version` out of this node's disk. Returns the newest version
+/// that this build supports; if that is older than `version`, nothing was changed.
 pub(crate) async fn keep(
     host: &Arc<GroupHost>,
     version: ClusterVersion,
@@ -342,12 +349,12 @@ pub(crate) async fn keep(
     Ok(newest)
 }
 
-/// A node that has an id and does not run yet is asked when it joins.
+/// A node that has an ID but is not running yet is checked when it joins.
 fn is_asked(node: &row::Node) -> bool {
     matches!(node_state(node), NodeState::Active | NodeState::Draining)
 }
 
-/// What group 0 has of the version, and the nodes of the cluster.
+/// The version row in group 0, and the cluster's nodes.
 async fn read(host: &Arc<GroupHost>) -> Result<(VersionRow, Vec<NodeId>), KvError> {
     let directory = host.router.directory()?;
     let read = directory.query(|view| {
@@ -374,7 +381,8 @@ async fn write(host: &GroupHost, row: row::ClusterVersion, revision: u64) -> Res
     }
 }
 
-/// The newest version that a node reads. `keep`: see the function of this name. 0: it is only asked.
+/// The newest version that a node supports. `keep`: see the function with that name; 0 only
+/// queries.
 async fn version_of(
     host: &Arc<GroupHost>,
     node: NodeId,
@@ -394,7 +402,7 @@ async fn version_of(
     let answer = peers.ask(node, GroupId::DIRECTORY, question, ANSWER_TIMEOUT);
     match answer.await? {
         reply::What::Versions(versions) => Ok(ClusterVersion(versions.newest)),
-        _ => Err(failed("it answered another question").into()),
+        _ => Err(failed("it sent an unexpected response").into()),
     }
 }
 
@@ -413,7 +421,7 @@ async fn versions_of(
     });
     let versions: Result<Vec<_>, ClusterError> = join_all(asked).await.into_iter().collect();
     let mut versions = versions?;
-    // A gateway has no disk from which an older build would have to be kept.
+    // A gateway has no disk to lock older builds out of.
     let gateways = host.gateways.present().into_iter();
     versions.extend(gateways.map(|gateway| (NodeId(gateway.id), gateway.reads)));
     Ok(versions)
@@ -452,7 +460,8 @@ async fn newest_of_all(
     Ok(oldest.unwrap_or(ClusterVersion::FIRST))
 }
 
-/// Removes a node again that was admitted while the version rose above what it reads. It has nothing yet.
+/// Removes a node that was admitted while the version rose above what it supports. It has no data
+/// yet.
 async fn remove(host: &GroupHost, asked: &row::Node) -> Result<(), KvError> {
     let directory = host.router.directory()?;
     for _ in 0..MAX_TRIES {
@@ -470,7 +479,7 @@ async fn remove(host: &GroupHost, asked: &row::Node) -> Result<(), KvError> {
         });
         directory.propose_idempotent(gone).await?;
     }
-    Err(KvError::Unavailable("the node changes too fast".to_owned()))
+    Err(KvError::Unavailable("the node's state is changing too quickly".to_owned()))
 }
 
 #[cfg(test)]
@@ -498,9 +507,9 @@ mod tests {
         Step::Note(known(version, 0, readable, readable_since_ms).row)
     }
 
-    /// For a day the older build may return. Whoever goes back begins the day anew.
+    /// The older build can be restored for a day. Rolling back restarts that day.
     #[test]
-    fn the_version_rises_a_day_after_all_nodes_can_read_it() {
+    fn version_rises_a_day_after_all_nodes_support_it() {
         let (one, two, three) = (ClusterVersion(1), ClusterVersion(2), ClusterVersion(3));
         let day = MAY_RETURN_MS;
         assert_eq!(next_step(&known(0, 0, 0, 0), one, 5), Step::Nothing);
@@ -512,17 +521,17 @@ mod tests {
         assert_eq!(next_step(&known(2, 0, 0, 0), two, day), Step::Nothing);
     }
 
-    /// An operator asked for it, and the node that did it has stopped.
+    /// An operator requested the upgrade, and the node that ran it has stopped.
     #[test]
-    fn a_rise_that_was_begun_goes_on_if_all_nodes_can_still_read_it() {
+    fn interrupted_upgrade_resumes_if_all_nodes_still_support_it() {
         let (one, two) = (ClusterVersion(1), ClusterVersion(2));
         assert_eq!(next_step(&known(1, 2, 0, 0), two, 5), Step::Raise);
         assert_eq!(next_step(&known(1, 2, 0, 0), one, 5), noted(1, 0, 0));
     }
 
-    /// There is nobody else to ask, and nobody to wait for.
+    /// There is no other node to query or wait for.
     #[test]
-    fn a_node_that_is_alone_raises_the_version_when_something_needs_it() {
+    fn standalone_node_raises_the_version_on_demand() {
         let (one, two) = (ClusterVersion(1), ClusterVersion(2));
         let options = |newest_version| {
             let mut options = NodeOptions::new("/data");
@@ -562,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn new_store_starts_at_the_newest_version_and_refuses_older_builds() {
+    fn new_store_starts_at_the_newest_version_and_rejects_older_builds() {
         run(2, async {
             let (disk, newest) = (sim_tests::disk(2), ClusterVersion::NEWEST);
             for _ in 0..2 {
