@@ -88,7 +88,7 @@ impl Algorithm {
         }
     }
 
-    /// By name, in any case.
+    /// Looks up an algorithm by its name, ignoring case.
     pub fn by_name(name: &str) -> Option<Algorithm> {
         Algorithm::ALL
             .into_iter()
@@ -171,7 +171,7 @@ impl Kind {
         }
     }
 
-    /// By name, in any case.
+    /// Looks up a type by its name, ignoring case.
     pub fn by_name(name: &str) -> Option<Kind> {
         [Kind::FullObject, Kind::Composite]
             .into_iter()
