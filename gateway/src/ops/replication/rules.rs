@@ -163,7 +163,7 @@ async fn ask_destination(
         || there.is_some_and(|there| format!("{there}/{bucket}") == own)
     {
         return Err(OpError::Request(format!(
-            "Replication is one-way: bucket {bucket} at site {site} is already replicated to this bucket. Delete its rules first, then retry"
+            "Replication works only one way: bucket {bucket} at site {site} is already replicated to this bucket. Delete its rules first, then retry"
         )));
     }
     Ok(there.map(str::to_owned))
