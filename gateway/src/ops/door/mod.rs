@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   find     the bucket, in a linearizable view of group 0       -> Visit: facts, and no store
-//!   open     checks the action on this bucket and key             -> Opened: the store
+//!   open     checks the action on this bucket and key            -> Opened: the store
 //! ```
 //! Always true:
 //! * the store handle is private to this module, so an operation that skips authorization does not
