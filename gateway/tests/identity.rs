@@ -541,8 +541,8 @@ fn errors_suggest_a_fix() {
             "minikv tenant create",
         ),
         (&["user", "delete", "bob"], 3, "minikv user ls"),
-        (&["user", "delete", "a b/c?d"], 3, "user a b/c?d does not exist"),
-        (&["tenant", "delete", "a/b"], 3, "tenant a/b does not exist"),
+        (&["user", "delete", "a b/c?d"], 3, "no user a b/c?d"),
+        (&["tenant", "delete", "a/b"], 3, "no tenant a/b"),
         (&["access-key", "ls", "--user", "bob"], 3, "minikv user ls"),
         (&["access-key", "create"], 1, "--user NAME"),
         (
@@ -614,7 +614,7 @@ fn killed_server_leaves_no_partial_changes() {
         server.child.kill().unwrap();
         let _ = server.child.wait();
         let server = Server::start(dir, &[]);
-        assert!(key.may(dir, &["user", "ls"]), "an answered key is there");
+        assert!(key.may(dir, &["user", "ls"]), "an acknowledged key exists");
         ended.push(key);
         drop(server);
     }

@@ -27,10 +27,10 @@ fn rounds(default: u32) -> u32 {
     std::env::var("MINIKV_KILL_ROUNDS").map_or(default, |rounds| rounds.parse().unwrap())
 }
 
-/// After kill -9 under overwrites, deletes and uploads, reads see every acknowledged write and no deleted object, and uploads
-/// go on with the parts they had.
+/// After kill -9 during overwrites, deletes and uploads, reads see every acknowledged write and no
+/// deleted object, and uploads resume with their existing parts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_server_has_everything_it_acknowledged() {
+async fn killed_server_has_everything_it_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     let setup = setup(&dir);
     let known = Known::default();
@@ -44,7 +44,7 @@ async fn a_killed_server_has_everything_it_acknowledged() {
         let stop = AtomicBool::new(false);
         let until = || stop.load(Ordering::Relaxed);
         let killer = async {
-            // Each kill comes at another time.
+            // Each kill happens at a different time.
             tokio::time::sleep(Duration::from_millis(400 + u64::from(round) * 137 % 900)).await;
             server.kill();
             stop.store(true, Ordering::Relaxed);
@@ -74,9 +74,10 @@ async fn a_killed_server_has_everything_it_acknowledged() {
     );
 }
 
-/// A graceful stop answers the requests in flight, takes less than 10 s, and leaves nothing to replay.
+/// A clean shutdown completes the in-flight requests, takes less than 10 s, and leaves nothing to
+/// replay.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopped_server_finishes_what_it_began_and_replays_nothing() {
+async fn clean_shutdown_completes_requests_and_replays_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let setup = setup(&dir);
     let known = Known::default();
@@ -88,7 +89,7 @@ async fn a_stopped_server_finishes_what_it_began_and_replays_nothing() {
     // This request takes longest, so it is in flight when the signal comes.
     let large = async {
         let answer = known.put(&s3, "large", 64 << 20).await.unwrap();
-        assert!(answer.ok().is_some(), "a PUT was cut: {}", answer.tell());
+        assert!(answer.ok().is_some(), "a PUT was aborted: {}", answer.tell());
         Instant::now()
     };
     let stopper = async {

@@ -54,7 +54,7 @@ async fn old_ones(s3: &S3, bucket: &str) -> usize {
 /// Delete markers of a versioned bucket, and versions, below `old/`.
 async fn markers_and_versions(s3: &S3, bucket: &str) -> (usize, usize) {
     let (mut markers, mut versions) = (0, 0);
-    // A hundred keys at a time: no page is then full.
+    // List a hundred keys at a time, so that no page is full.
     for hundred in 0..OLD / 100 {
         let path = format!("/{bucket}?versions&prefix=old/{hundred:02}");
         let page = ask(s3, Method::GET, &path, "").await;
@@ -67,7 +67,7 @@ async fn markers_and_versions(s3: &S3, bucket: &str) -> (usize, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_is_killed_while_objects_expire_deletes_nothing_else() {
+async fn kill_during_expiration_deletes_nothing_else() {
     let dir = tempfile::tempdir().unwrap();
     let setup = Setup {
         binary: server::binary(env!("CARGO_BIN_EXE_minikv")),
@@ -99,10 +99,10 @@ async fn a_server_that_is_killed_while_objects_expire_deletes_nothing_else() {
         }
         in_the_midst += u32::from(left < 2 * OLD);
         rounds += 1;
-        assert!(rounds < 100, "{left} objects never go");
+        assert!(rounds < 100, "{left} objects never expire");
     }
-    assert!(in_the_midst > 0, "no kill came while objects went");
-    println!("{rounds} kills, {in_the_midst} of them while objects went");
+    assert!(in_the_midst > 0, "no kill happened while objects were expiring");
+    println!("{rounds} kills, {in_the_midst} of them while objects were expiring");
 
     let s3 = running.s3();
     for bucket in ["plain", "versioned"] {

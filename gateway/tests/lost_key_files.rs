@@ -35,8 +35,8 @@ fn files_outside_core(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// After each loss the start fails and names the file, or a user can still read an object. The user's secret is encrypted with the
-/// key ring.
+/// After each loss, either startup fails and names the file, or a user can still read an object.
+/// The user's secret is encrypted with the key ring.
 fn lose_each_file(args: &[&str], expected_files: &[&str]) {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();

@@ -26,7 +26,7 @@ If a line is gone, give the old name back: the code may call a thing what it lik
 #[serde(rename = \"...\")]. If a line is new, and you want to keep that name for ever, write the file again:
   UPDATE_NAMES=1 cargo test -p minikv --test names";
 
-/// The command prints what the server answers.
+/// The command prints the server's response.
 const STATUS: &str = "status, GET /admin/v1/status";
 
 const HEAD: &str = "\
@@ -35,7 +35,7 @@ Written by the test `names` from a running minikv.
 ";
 
 #[test]
-fn names_that_programs_read_stay_as_they_are() {
+fn names_that_programs_read_are_stable() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let mut answers = Answers::default();
@@ -79,12 +79,12 @@ fn names_that_programs_read_stay_as_they_are() {
     golden::compare("gateway/tests/names.txt", &now, "UPDATE_NAMES", CONTRACT);
 }
 
-/// The fields of each JSON answer, by the path to them, with the types of their values.
+/// The fields of each JSON response by path, with the types of their values.
 #[derive(Default)]
 struct Answers(BTreeMap<String, BTreeMap<String, BTreeSet<&'static str>>>);
 
 impl Answers {
-    /// `text` is one JSON value a line.
+    /// `text` has one JSON value per line.
     fn add(&mut self, of: &str, text: &str) {
         let fields = self.0.entry(of.to_owned()).or_default();
         for line in text.lines() {
@@ -128,7 +128,7 @@ fn collect(path: String, value: &Value, fields: &mut BTreeMap<String, BTreeSet<&
             }
             return;
         }
-        // Whether a value is there may depend on the machine.
+        // Whether a value is present may depend on the machine.
         Value::Null => {
             fields.entry(path).or_default();
             return;
@@ -233,7 +233,7 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("POST", "/admin/v1/backups/7/read"),
         ("PUT", "/admin/v1/backups/7"),
         ("DELETE", "/admin/v1/backups/7"),
-        // Of a server that is alone.
+        // On a standalone server.
         ("GET", "/admin/v1/cluster"),
         ("GET", "/admin/v1/cluster/rebalance"),
         ("POST", "/admin/v1/cluster/replicas/3"),
@@ -296,13 +296,13 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         let (status, body) = signed(server, dir, method, path);
         lines.push(format!("{method} {path}  {status}"));
         if path == "/admin/v1/backups" {
-            // Nothing is compacted while it is held.
+            // Nothing is compacted while the backup is open.
             let begun: Value = serde_json::from_str(&body).unwrap();
             let one = format!("{path}/{}", begun["id"].as_str().unwrap());
             assert_eq!(signed(server, dir, "DELETE", &one).0, 204);
         }
         if path == "/admin/v1/openapi.json" {
-            // The test `admin` compares it with the answers.
+            // The test `admin` compares it with the responses.
             continue;
         }
         if path == "/admin/v1/status" {
@@ -340,7 +340,7 @@ fn s3_routes(server: &Server) -> Vec<String> {
     asked.map(line).into()
 }
 
-/// One command for each way to end.
+/// One command for each exit code.
 fn exit_codes(dir: &Path, answers: &mut Answers) -> Vec<String> {
     let ends: [(&str, &[&str]); 8] = [
         ("ok", &["bucket", "ls"]),
@@ -388,7 +388,7 @@ fn ask_everything(dir: &Path, server: &Server, answers: &mut Answers) {
         ("bucket ls", &[]),
         ("bucket compression", &["photos"]),
         ("bucket delete", &["photos"]),
-        // Nobody connects to it.
+        // The server never connects to this target.
         ("target add", &["hooks", "--url", "http://127.0.0.1:1/"]),
         ("target ls", &[]),
         ("target delete", &["hooks"]),
@@ -443,7 +443,7 @@ fn ask_of_import(dir: &Path, server: &Server, answers: &mut Answers) {
     answers.add("import", &text(&done.stdout));
 }
 
-/// Some fields are there only when something is wrong: one object's entry in the log is damaged.
+/// Some fields appear only when something is wrong, so this damages one object's log entry.
 fn ask_of_damage(dir: &Path, answers: &mut Answers) {
     let server = Server::start(dir, &[]);
     std::fs::write(dir.join("file"), "some words").unwrap();
@@ -500,9 +500,9 @@ fn wait_for_failing_job(dir: &Path, name: &str) {
     panic!("{name} is not reported:\n{}", ok(dir, &["status"]));
 }
 
-/// The commands print what a node answers.
+/// The commands print a node's responses.
 fn ask_of_cluster(dir: &Path, answers: &mut Answers) {
-    // Nobody calls it at this address.
+    // No other node connects to this address.
     let node = [
         "--rpc-addr",
         "127.0.0.1:0",
@@ -531,7 +531,8 @@ fn metric_names(server: &Server) -> Vec<String> {
     lines
 }
 
-/// Name, type, and labels; with the values where they are words of ours that dashboards select by.
+/// Name, type and labels. Includes the label values that are fixed words which dashboards select
+/// on.
 fn metric_name(metric: &metrics::Metric) -> String {
     let mut line = format!("{} {}", metric.name, metric.kind);
     for (label, values) in &metric.labels {
@@ -557,7 +558,7 @@ fn files(data_dir: &Path) -> Vec<String> {
                 continue;
             }
             let name = path.strip_prefix(root).unwrap().to_str().unwrap();
-            // The names of runs end in a hash.
+            // SSTable names end in a hash.
             let (name, end) = match name.split_once(".run") {
                 Some((name, end)) => (name.rsplit_once('-').unwrap().0, format!("-HASH.run{end}")),
                 None => (name, String::new()),
@@ -601,7 +602,7 @@ fn keys(table: &toml::Table) -> Vec<String> {
     all
 }
 
-/// Keys of the config file, those of a user too.
+/// The keys of the config file, including those of a user.
 fn settings(dir: &Path) -> Vec<String> {
     let user = "\
 [[users]]

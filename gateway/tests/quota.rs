@@ -25,7 +25,7 @@ const BUCKET: &str = "photos";
 const LIMIT: u64 = 1 << 20;
 const CLIENTS: u64 = 40;
 
-/// Counts answers.
+/// Counts responses.
 #[derive(Default)]
 struct Seen {
     written: AtomicU64,
@@ -45,7 +45,7 @@ async fn nearly_full(server: &Server) {
     assert!(put.ok().is_some(), "{}", put.tell());
 }
 
-/// What a client is told beside QuotaExceeded.
+/// The errors that a client may get besides QuotaExceeded.
 #[derive(Clone, Copy, PartialEq)]
 enum Trouble {
     /// Servers are killed: anything may be unavailable for a moment.
@@ -84,7 +84,7 @@ async fn client(s3: &S3, number: u64, trouble: Trouble, seen: &Seen, stop: &Atom
     }
 }
 
-/// The bytes of all objects, one by one.
+/// The total size of all objects, summed from a listing.
 async fn recount(s3: &S3) -> u64 {
     let (mut sum, mut after) = (0, String::new());
     loop {
@@ -103,7 +103,7 @@ async fn recount(s3: &S3) -> u64 {
     }
 }
 
-/// What the server says about the bucket must be what is there. Returns the bytes.
+/// Checks that the reported usage matches the bucket's contents. Returns the bytes used.
 async fn audit(server: &Server, seen: &Seen) -> u64 {
     let usage = server.command(&["usage"]).unwrap();
     let buckets = usage["tenants"][0]["buckets"].as_array().unwrap();
@@ -114,15 +114,15 @@ async fn audit(server: &Server, seen: &Seen) -> u64 {
         seen.written.load(Ordering::Relaxed),
         seen.full.load(Ordering::Relaxed),
     );
-    println!("{written} writes, {full} refused, {used} of {LIMIT} bytes");
+    println!("{written} writes, {full} rejected, {used} of {LIMIT} bytes");
     // How many depends on the machine.
-    assert!(written > 0 && full > 0, "{written} writes, {full} refused");
+    assert!(written > 0 && full > 0, "{written} writes, {full} rejected");
     used
 }
 
 /// 40 clients compete for the last 0.1 %, and the server is killed meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quota_holds_to_the_byte_under_40_clients_and_kills() {
+async fn quota_holds_to_the_byte_under_40_clients_and_kills() {
     let dir = tempfile::tempdir().unwrap();
     let setup = Setup {
         binary: server::binary(env!("CARGO_BIN_EXE_minikv")),
@@ -149,7 +149,7 @@ async fn a_quota_holds_to_the_byte_under_40_clients_and_kills() {
 
 /// The same through all nodes of a cluster, while nodes are killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quota_holds_on_three_nodes_that_are_killed() {
+async fn quota_holds_on_three_nodes_that_are_killed() {
     let mut cluster = Cluster::start().await;
     cluster.any().command(&["cluster", "upgrade"]).unwrap();
     nearly_full(cluster.any()).await;
@@ -175,9 +175,10 @@ async fn a_quota_holds_on_three_nodes_that_are_killed() {
     assert!(used <= LIMIT, "{used} bytes");
 }
 
-/// An operator lowers, raises and removes the quota while 20 clients write. They are told QuotaExceeded and SlowDown, and nothing else.
+/// An operator lowers, raises and removes the quota while 20 clients write. The only errors they
+/// get are QuotaExceeded and SlowDown.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quota_may_change_while_clients_write() {
+async fn quota_can_change_while_clients_write() {
     let dir = tempfile::tempdir().unwrap();
     let setup = Setup {
         binary: server::binary(env!("CARGO_BIN_EXE_minikv")),
@@ -221,9 +222,10 @@ async fn a_quota_may_change_while_clients_write() {
     }
 }
 
-/// A client that asks first must not send gigabytes for nothing. Small bodies are refused as early as large ones.
+/// A client that waits for `100 Continue` must not send gigabytes in vain. Small bodies are
+/// rejected as early as large ones.
 #[tokio::test]
-async fn a_write_without_room_is_refused_before_its_body() {
+async fn write_over_quota_is_rejected_before_its_body() {
     let dir = tempfile::tempdir().unwrap();
     let setup = Setup {
         binary: server::binary(env!("CARGO_BIN_EXE_minikv")),
@@ -236,7 +238,8 @@ async fn a_write_without_room_is_refused_before_its_body() {
     for (len, status) in [(10, 100), (2_000, 403), (LIMIT, 403), (5 << 30, 403)] {
         assert_eq!(s3.announce(BUCKET, "more", len).await, Ok(status), "{len}");
     }
-    // What is deleted can be used at once, and a raised or removed quota counts from the next request on.
+    // Freed space can be used immediately, and a raised or removed quota applies from the next
+    // request.
     assert!(s3.delete(BUCKET, "most").await.ok().is_some());
     assert_eq!(s3.announce(BUCKET, "more", LIMIT).await, Ok(100));
     let quota = ["quota", "set", "default", "--bytes", "1KB"];

@@ -1,4 +1,4 @@
-//! `minikv recover`, as a user needs it when a disk has lost an acknowledged entry.
+//! `minikv recover` from a user's perspective, after a disk has lost an acknowledged entry.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use process::{Server, fails, ok};
 
-/// The server names the group and the command. The command shows the loss, refuses to work while the server runs, and keeps
-/// everything else.
+/// The server names the group and the command. The command shows the loss, does not run while the
+/// server is running, and keeps everything else.
 #[test]
-fn a_user_is_led_from_the_damage_to_a_store_that_serves_again() {
+fn messages_lead_the_user_from_damage_to_a_working_store() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let server = Server::start(dir, &[]);
@@ -27,7 +27,7 @@ fn a_user_is_led_from_the_damage_to_a_store_that_serves_again() {
     }
     let needle = "the-one-that-is-lost";
     ok(dir, &["put", needle, "file"]);
-    // The next batch says that this one was durable. Until then damage looks like a torn tail.
+    // The next batch proves that this one was durable. Until then, damage looks like a torn tail.
     std::thread::sleep(Duration::from_secs(1));
     server.signal("KILL");
     server.end();
@@ -85,13 +85,13 @@ fn a_user_is_led_from_the_damage_to_a_store_that_serves_again() {
 }
 
 #[test]
-fn recover_says_what_is_not_there() {
+fn recover_reports_a_missing_store_or_group() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let (code, says) = fails(dir, &["recover", "--group", "1"]);
     assert_eq!(code, 3);
     assert!(says.contains("is no minikv data directory"), "{says}");
-    assert!(!dir.join("minikv-data").exists(), "it made one");
+    assert!(!dir.join("minikv-data").exists(), "it created a data directory");
     Server::start(dir, &[]).stop();
     let (code, says) = fails(dir, &["recover", "--group", "9"]);
     assert_eq!(code, 3);
@@ -106,7 +106,7 @@ fn segment(dir: &Path, name: &str) -> PathBuf {
 
 /// The server does not start as an older store, and one command accepts the loss for all groups.
 #[test]
-fn a_missing_meta_segment_stops_the_start_until_the_loss_is_accepted() {
+fn missing_meta_segment_blocks_startup_until_the_loss_is_accepted() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     std::fs::write(dir.join("file"), "some words").unwrap();

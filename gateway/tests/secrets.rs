@@ -1,7 +1,7 @@
-//! No secret leaves the server but to whom it belongs: not in a log at `trace`, not in an answer, not on the disk.
+//! No secret reaches anyone but its owner: not through a log at `trace`, a response or the disk.
 //!
 //! ```text
-//!   secrets of every kind ──> every call that takes one ──> search what the server wrote, for each in every spelling
+//!   secrets of every kind ──> every call that takes one ──> search what the server wrote, for each in every encoding
 //! ```
 #![allow(
     clippy::unwrap_used,
@@ -43,7 +43,7 @@ const SOURCE: [&str; 3] = [
     "x-amz-copy-source-server-side-encryption-customer-key",
     "x-amz-copy-source-server-side-encryption-customer-key-md5",
 ];
-/// Files that keep a secret because the server needs it at its start. Only their owner can read them.
+/// Files that hold a secret because the server needs it at startup. Only their owner can read them.
 const HOMES: [(&str, &str); 4] = [
     ("credentials.toml", ROOTS),
     ("keyring.toml", OF_RING),
@@ -60,7 +60,7 @@ const LOG: &str = "trace,openraft=trace,s3s=trace,hyper=trace";
 struct Canary(&'static str, Vec<u8>);
 
 impl Canary {
-    /// As it may be spelled in a text, or within one that is encoded as a whole.
+    /// Every encoding of the secret, on its own or inside a larger encoded text.
     fn spellings(&self) -> Vec<Vec<u8>> {
         let Canary(_, secret) = self;
         let mut all = vec![secret.clone(), hex(secret).into_bytes()];
@@ -69,7 +69,8 @@ impl Canary {
         // What Rust prints for a list of bytes.
         let numbers: Vec<String> = secret.iter().map(u8::to_string).collect();
         all.push(numbers.join(", ").into_bytes());
-        // Base64 has three forms, by the number of bytes before it. Characters at the ends belong to the neighbours, too.
+        // Base64 has three forms, depending on the number of preceding bytes. The characters at
+        // both ends also depend on the neighboring bytes.
         for before in 0..3 {
             let padded = [&vec![0; before][..], secret].concat();
             for base64 in [STANDARD_NO_PAD, URL_SAFE_NO_PAD] {
@@ -102,7 +103,7 @@ impl<'a> Search<'a> {
         Search { spellings }
     }
 
-    /// What each secret is that is there.
+    /// The descriptions of the secrets found in `bytes`.
     fn found(&self, bytes: &[u8]) -> BTreeSet<&'static str> {
         let mut found = BTreeSet::new();
         let mut at = 0;
@@ -129,7 +130,7 @@ fn now() -> u64 {
     since.unwrap().as_secs()
 }
 
-/// Sends requests, and keeps every answer that was no success.
+/// Sends requests, and keeps every unsuccessful response.
 struct Client<'a> {
     server: &'a Server,
     answers: Vec<String>,
@@ -193,7 +194,7 @@ impl Client<'_> {
         answer
     }
 
-    /// Visits a URL as a browser does.
+    /// Requests a URL as a browser does.
     fn visit(&mut self, method: Method, target: &str, more: &[(&str, &str)], body: &str) -> String {
         let address = self.server.s3.clone();
         let headers = more.iter().map(|(name, value)| {
@@ -228,7 +229,8 @@ fn use_customer_keys(client: &mut Client<'_>) {
     let id = id.split_once('<').unwrap().0;
     let part = format!("/demo/parts?partNumber=1&uploadId={id}");
     succeeds(&client.send(ROOT, Method::PUT, &part, &own, "words"));
-    // Refused: without the key, with another algorithm, and with a digest that is not the key's.
+    // Rejected: without the key, with another algorithm, and with a digest that does not match the
+    // key.
     client.send(ROOT, Method::GET, object, &[], "");
     for (field, value) in [(0, "AES128"), (2, "AAAAAAAAAAAAAAAAAAAAAA==")] {
         let mut wrong = own.clone();
@@ -237,7 +239,7 @@ fn use_customer_keys(client: &mut Client<'_>) {
     }
 }
 
-/// URLs that carry their signature, used rightly and wrongly.
+/// Presigned URLs, used correctly and incorrectly.
 fn use_presigned_urls(client: &mut Client<'_>) {
     let address = client.server.s3.clone();
     let mut headers = HeaderMap::new();
@@ -275,7 +277,7 @@ fn use_presigned_urls(client: &mut Client<'_>) {
     }
 }
 
-/// Secrets where they do not belong: people mix up two fields, or leave a quote out.
+/// Secrets in the wrong place: users swap two fields, or omit a quote.
 fn make_mistakes(client: &mut Client<'_>, dir: &Path, said: &mut Vec<u8>) {
     for (access_key, secret_key) in [ROOT, FROM_FILE, FROM_HTTP] {
         client.send((secret_key, access_key), Method::GET, "/demo/a", &[], "");
@@ -334,9 +336,9 @@ fn files(dir: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Somebody who reads the logs, the answers or the disk of a server learns nothing with which to sign or to decrypt.
+/// A server's logs, responses and disk reveal nothing that can be used to sign or decrypt.
 #[test]
-fn no_secret_is_in_logs_answers_or_files() {
+fn no_secret_is_in_logs_responses_or_files() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let (key, secret) = FROM_FILE;
@@ -362,7 +364,7 @@ fn no_secret_is_in_logs_answers_or_files() {
         client.canaries.push(Canary(whose, secret.into()));
     }
 
-    // Users and keys: made, used, replaced.
+    // Create, use and rotate users and keys.
     ok(dir, &["user", "create", "alice", "--policy", "readwrite"]);
     let (access_key, secret_key) = FROM_HTTP;
     let chosen = json!({ "user": "alice", "access_key": access_key, "secret_key": secret_key });
@@ -409,7 +411,7 @@ fn no_secret_is_in_logs_answers_or_files() {
             .push(Canary(OF_RING, STANDARD.decode(key).unwrap()));
     }
 
-    // What is shown to those who may see it.
+    // The output that authorized users can see.
     wait_for_refusals(dir);
     for args in [
         &["status", "--json"][..],
@@ -435,7 +437,7 @@ fn no_secret_is_in_logs_answers_or_files() {
     let search = Search::of(&canaries);
     let none = BTreeSet::new();
     assert_eq!(search.found(&log), none, "in the log");
-    assert_eq!(search.found(&said), none, "in answers");
+    assert_eq!(search.found(&said), none, "in responses");
     for file in files(&data) {
         let found = search.found(&std::fs::read(&file).unwrap());
         let name = file.strip_prefix(&data).unwrap().display().to_string();
@@ -454,9 +456,9 @@ fn no_secret_is_in_logs_answers_or_files() {
     }
 }
 
-/// Tokens stand in the settings of machines that join, and each node has a private key.
+/// Tokens are stored in the settings of joining machines, and each node has a private key.
 #[test]
-fn no_token_and_no_key_of_a_cluster_is_in_a_log() {
+fn no_join_token_or_node_key_is_logged() {
     let home = tempfile::tempdir().unwrap();
     let dirs = ["founder", "joined", "refused"].map(|name| home.path().join(name));
     dirs.iter()
@@ -502,7 +504,7 @@ fn no_token_and_no_key_of_a_cluster_is_in_a_log() {
     assert_eq!(
         search.found(texts.as_bytes()),
         BTreeSet::new(),
-        "in answers"
+        "in responses"
     );
     for dir in &dirs {
         let log = std::fs::read(dir.join("server.log")).unwrap();
@@ -523,13 +525,13 @@ fn collect_texts(value: &toml::Value, texts: &mut Vec<String>) {
     }
 }
 
-/// Records are in the trail about a second after the answer.
+/// Records reach the trail about a second after the response.
 fn wait_for_refusals(dir: &Path) {
     let began = Instant::now();
     while ok(dir, &["audit", "search", "--outcome", "refused", "--json"]).is_empty() {
         assert!(
             began.elapsed() < Duration::from_secs(30),
-            "no refusal is in the trail"
+            "no denied request is in the trail"
         );
         std::thread::sleep(Duration::from_millis(200));
     }

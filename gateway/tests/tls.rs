@@ -52,7 +52,7 @@ fn tls_auto_needs_one_flag_and_nothing_else() {
 
 /// Commands on this machine trust the certificate in the file of --tls-cert, whatever name it has.
 #[test]
-fn replaced_certificate_is_taken_without_a_restart() {
+fn replaced_certificate_is_used_without_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     write_pair(dir, "first.example");
@@ -63,7 +63,7 @@ fn replaced_certificate_is_taken_without_a_restart() {
     let began = Instant::now();
     // Commands trust the new certificate already, and fail until the server uses it.
     while !process::run(dir, &["get", "hello"]).status.success() {
-        assert!(began.elapsed() < Duration::from_secs(20), "never taken");
+        assert!(began.elapsed() < Duration::from_secs(20), "the new certificate was never used");
         std::thread::sleep(Duration::from_millis(100));
     }
     std::fs::write(dir.join("key.pem"), "rubbish").unwrap();
@@ -81,19 +81,19 @@ fn replaced_certificate_is_taken_without_a_restart() {
     drop(server);
 }
 
-/// The exit code is that of a wrong configuration.
+/// The exit code is that of an invalid configuration.
 #[test]
-fn bad_certificate_does_not_start() {
+fn invalid_certificate_prevents_startup() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     write_pair(dir, "one.example");
     std::fs::rename(dir.join("key.pem"), dir.join("other.pem")).unwrap();
     write_pair(dir, "two.example");
     for (cert, key, words) in [
-        ("cert.pem", "other.pem", "does not belong"),
+        ("cert.pem", "other.pem", "does not match the private key"),
         ("none.pem", "key.pem", "none.pem"),
         ("key.pem", "key.pem", "no certificate"),
-        ("cert.pem", "cert.pem", "no private key"),
+        ("cert.pem", "cert.pem", "no unencrypted private key"),
     ] {
         let (code, said) = fails(dir, &["server", "--tls-cert", cert, "--tls-key", key]);
         assert!(code == 78 && said.contains(words), "{code} {said}");

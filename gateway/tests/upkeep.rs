@@ -20,7 +20,7 @@ use cluster::Cluster;
 use process::{Server, fails, ok, run, text};
 use serde_json::Value;
 
-/// Flips a bit at this position of a file, under the server that has it open.
+/// Flips a bit at this position of a file while the server has it open.
 fn flip(file: &Path, at: u64) {
     let file = OpenOptions::new()
         .read(true)
@@ -41,7 +41,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     all
 }
 
-/// Flips a bit of these bytes in each file of the log that has them.
+/// Flips a bit of `needle` in each log file that contains it.
 fn damage_in_log(data_dir: &Path, needle: &[u8]) {
     let files = files(&data_dir.join("log")).into_iter();
     let damaged = files.filter(|file| match find(&std::fs::read(file).unwrap(), needle) {
@@ -66,9 +66,9 @@ fn json(dir: &Path, args: &[&str]) -> Value {
     serde_json::from_slice(&run(dir, &[args, &["--json"]].concat()).stdout).unwrap()
 }
 
-/// The rows of a store are kept twice. A damaged file is found by reading it, and is whole again after a repair.
+/// A store keeps two copies of its rows. Reading finds a damaged file, and a repair restores it.
 #[test]
-fn verify_names_a_damaged_file_and_repair_restores_it_from_its_twin() {
+fn verify_finds_a_damaged_file_and_repair_uses_its_mirror_copy() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     std::fs::write(dir.join("file"), "some words").unwrap();
@@ -76,7 +76,7 @@ fn verify_names_a_damaged_file_and_repair_restores_it_from_its_twin() {
     for key in 0..20 {
         ok(dir, &["put", &format!("kv/{key}"), "file"]);
     }
-    // The checkpoints that a graceful stop writes.
+    // A clean shutdown writes checkpoints.
     assert_eq!(server.stop().0, Some(0));
     let _server = Server::start_node(dir, &[]);
     assert!(ok(dir, &["verify", "--deep"]).contains("no damage"));
@@ -91,7 +91,8 @@ fn verify_names_a_damaged_file_and_repair_restores_it_from_its_twin() {
     let report = json(dir, &["repair"]);
     assert_eq!(code, 1);
     assert!(
-        // Repair begins as soon as damage is found, so the second command may see the file whole again.
+        // Repair starts as soon as damage is found, so the second command may find the file already
+        // repaired.
         report["damage"]
             .as_array()
             .unwrap()
@@ -104,9 +105,9 @@ fn verify_names_a_damaged_file_and_repair_restores_it_from_its_twin() {
     assert!(ok(dir, &["verify", "--deep"]).contains("no damage"));
 }
 
-/// A store that is alone has one copy of each object. It names the one that is lost, and says what to do.
+/// A standalone store has one copy of each object. It names the lost object and says what to do.
 #[test]
-fn verify_names_the_object_that_is_damaged() {
+fn verify_names_the_damaged_object() {
     if process::five_nodes::skips("damages the only copy") {
         return;
     }
@@ -124,7 +125,7 @@ fn verify_names_the_object_that_is_damaged() {
         &dir.join("minikv-data"),
         b"the words that a bad sector takes away. the",
     );
-    // Without reading nobody can know.
+    // The damage cannot be detected without reading the data.
     assert!(ok(dir, &["verify"]).contains("no damage"));
     let report = run(dir, &["verify", "--deep"]);
     let said = text(&report.stdout);
@@ -146,9 +147,9 @@ fn verify_names_the_object_that_is_damaged() {
     assert!(ok(dir, &["repair"]).contains("no damage"));
 }
 
-/// Whoever deleted a lot and needs the room does not wait for the next round.
+/// An operator who has deleted a lot and needs the space does not have to wait for the next round.
 #[test]
-fn compact_gives_back_the_room_of_overwritten_objects() {
+fn compact_frees_the_space_of_overwritten_objects() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     std::fs::write(dir.join("file"), vec![7; 6 << 20]).unwrap();
@@ -166,7 +167,7 @@ fn compact_gives_back_the_room_of_overwritten_objects() {
     while freed < 20 << 20 {
         assert!(
             Instant::now() < deadline,
-            "only {freed} bytes were given back"
+            "only {freed} bytes were freed"
         );
         let others = process::five_nodes::other_nodes(dir);
         for node in others.iter().map(|(home, _)| &**home).chain([dir]) {
@@ -177,7 +178,7 @@ fn compact_gives_back_the_room_of_overwritten_objects() {
     ok(dir, &["get", "kv/same", "back"]);
 }
 
-/// Another node has the bytes that a bad sector took.
+/// Another node has the bytes that were lost to a bad sector.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repair_fetches_damaged_objects_from_other_nodes() {
     let cluster = Cluster::start().await;
@@ -205,9 +206,9 @@ async fn repair_fetches_damaged_objects_from_other_nodes() {
     assert_eq!(got.ok().unwrap().body, words);
 }
 
-/// A node that comes back leads nothing, and the others do its work, until somebody asks for its share.
+/// A node that returns leads no groups, and the others do its work, until an operator rebalances.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rebalance_gives_a_node_that_was_away_its_leaderships_back() {
+async fn rebalance_returns_leadership_to_a_node_that_was_offline() {
     let mut cluster = Cluster::start().await;
     cluster.kill(1);
     // Its groups elect other leaders.
@@ -241,7 +242,7 @@ async fn rebalance_gives_a_node_that_was_away_its_leaderships_back() {
 }
 
 #[test]
-fn the_doctor_looks_at_a_server_and_leaves_nothing_there() {
+fn doctor_checks_a_server_and_leaves_nothing_behind() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let server = Server::start_node(dir, &[]);

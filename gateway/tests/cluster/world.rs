@@ -57,7 +57,7 @@ fn applied_and_missing(server: &Server) -> Seen {
 }
 
 impl Cluster {
-    /// Three nodes, and every group lies on all of them.
+    /// Starts three nodes, with every group replicated on all of them.
     pub async fn start() -> Cluster {
         Cluster::start_with(|_, data_dir| setup(data_dir)).await
     }

@@ -34,7 +34,7 @@ fn put_says_what_was_stored_where() {
 }
 
 #[test]
-fn root_sees_the_buckets_of_all_with_their_owners() {
+fn root_sees_all_buckets_with_their_owners() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let users = "[[users]]\naccess-key = \"ALICESKEY\"\nsecret-key = \"a-users-secret\"\ndisplay-name = \"Alice\"\n";

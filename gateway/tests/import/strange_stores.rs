@@ -1,4 +1,5 @@
-//! Sources that minikv cannot play: without versions, with ETags that are no MD5s, with damage on the way, with rubbish.
+//! Sources that minikv cannot imitate: without versions, with non-MD5 ETags, with corruption in
+//! transit, or with garbage responses.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -8,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use crate::process::text;
 use crate::world::{Store, answers};
 
-/// A store with one bucket, `box`, that knows nothing but ListObjectsV2, GET and HEAD, and has a policy.
+/// A store with one bucket, `box`, that has a policy and supports only ListObjectsV2, GET and HEAD.
 struct Strange {
     url: String,
 }
@@ -17,9 +18,9 @@ struct Object {
     key: &'static str,
     etag: &'static str,
     body: Vec<u8>,
-    /// So many answers have a flipped bit.
+    /// This many responses have a flipped bit.
     damaged: AtomicU32,
-    /// Answers end before their last byte.
+    /// Responses end before their last byte.
     is_cut: bool,
 }
 
@@ -64,7 +65,7 @@ fn answer(mut stream: &TcpStream, objects: &[Object]) {
             "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n"
         );
         let body = if method == "HEAD" { &[] } else { body };
-        // The client may have heard enough.
+        // The client may have disconnected already.
         let _ = stream
             .write_all(head.as_bytes())
             .and_then(|()| stream.write_all(body));
@@ -136,7 +137,7 @@ async fn any_store_that_lists_and_reads_is_a_source() {
     damaged.damaged.store(1, Ordering::Relaxed);
     let objects = vec![
         damaged,
-        // Of two parts of 8 and 1 MiB, which the store does not tell.
+        // It has two parts of 8 and 1 MiB, which the store does not report.
         Object::new(
             "parts",
             "00000000000000000000000000000000-2",
@@ -161,9 +162,10 @@ async fn any_store_that_lists_and_reads_is_a_source() {
     );
 }
 
-/// One object that cannot be read does not keep the others away, and is named at the end, as is what minikv does not have.
+/// An unreadable object does not block the others. It is reported at the end, along with anything
+/// that minikv does not support.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_copied_is_named_at_the_end() {
+async fn items_that_cannot_be_copied_are_reported_at_the_end() {
     let here = Store::start(&[]);
     let mut cut = Object::new("cut", "900150983cd24fb0d6963f7d28e17f72", b"abc".to_vec());
     cut.is_cut = true;
@@ -188,7 +190,7 @@ async fn what_cannot_be_copied_is_named_at_the_end() {
     }
 }
 
-/// A server that answers listings with one text, and everything else with another.
+/// A server that returns one fixed response for listings, and another for everything else.
 fn parrot(listing: &'static str, other: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -205,9 +207,9 @@ fn parrot(listing: &'static str, other: &'static str) -> String {
     url
 }
 
-/// Each ends with a message, and nothing is made here.
+/// Each import fails with a message, and creates nothing at the destination.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_is_no_store_is_refused() {
+async fn source_that_is_not_an_object_store_is_rejected() {
     let here = Store::start(&[]);
     let html = "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n<html><body>Welcome</body></html>";
     let json = "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{\"hello\": 1}";
@@ -229,9 +231,9 @@ async fn a_source_that_is_no_store_is_refused() {
     assert!(here.head("box").await.is_none());
 }
 
-/// Without a limit, it would be read for ever.
+/// Without a limit, it would be read forever.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_listing_without_an_end_is_noticed() {
+async fn endless_listing_is_detected() {
     let here = Store::start(&[]);
     let answer = "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n<ListBucketResult><IsTruncated>true</IsTruncated>\
         <NextContinuationToken>again</NextContinuationToken><Contents><Key>a</Key><Size>0</Size></Contents></ListBucketResult>";

@@ -71,7 +71,7 @@ impl Store {
         self.send(Method::GET, path, &[], "").await
     }
 
-    /// What a HEAD says of the object; none if there is none.
+    /// The object's headers from a HEAD, or `None` if it does not exist.
     pub async fn head(&self, path: &str) -> Option<HeaderMap> {
         let headers = [("x-amz-checksum-mode", "ENABLED")];
         let call = call(Method::HEAD, path, &headers, Bytes::new());
@@ -83,14 +83,14 @@ impl Store {
         Element::parse(std::str::from_utf8(&body).unwrap()).unwrap()
     }
 
-    /// Turns on versions of a new bucket.
+    /// Creates a bucket with versioning enabled.
     pub async fn versioned_bucket(&self, name: &str) {
         self.put(name, &[], "").await;
         let xml = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
         self.put(&format!("{name}?versioning"), &[], xml).await;
     }
 
-    /// An object in parts, each with its number and size.
+    /// Uploads a multipart object. `parts`: the number and size of each part.
     pub async fn upload(&self, path: &str, parts: &[(u32, usize)]) {
         let (_, begun) = self
             .send(Method::POST, &format!("{path}?uploads"), &[], "")
@@ -130,7 +130,7 @@ impl Store {
         let args = [&["import", "--from", from, "--json"], args].concat();
         let mut command = minikv(self.dir.path(), &args);
         command.env("HOME", self.dir.path());
-        // A fault that lasts is reported after a second.
+        // A persistent fault is reported after a second.
         command.env("MINIKV_OUTBOUND_ATTEMPTS", "3");
         command.env("AWS_ACCESS_KEY_ID", keys.0);
         command.env("AWS_SECRET_ACCESS_KEY", keys.1);
@@ -142,7 +142,7 @@ impl Store {
         command.output().unwrap()
     }
 
-    /// The answer for each bucket of an import that must succeed.
+    /// Runs an import that must succeed, and returns the result for each bucket.
     pub fn import(&self, source: &Store, args: &[&str]) -> Vec<Value> {
         answers(&self.try_import(source, args))
     }
@@ -174,7 +174,7 @@ fn call(method: Method, path: &str, headers: &[(&'static str, &str)], body: Byte
 }
 
 impl Store {
-    /// How many versions a bucket has; none if there is no such bucket.
+    /// The number of versions in a bucket, or 0 if the bucket does not exist.
     pub async fn copied(&self, bucket: &str) -> usize {
         match self.head(bucket).await {
             Some(_) => self.versions(bucket).await.len(),

@@ -1,4 +1,4 @@
-//! Who may.
+//! Authentication and authorization.
 
 use serde_json::Value;
 
@@ -7,7 +7,7 @@ use super::signed::Key;
 use super::{World, ask, basic};
 
 #[test]
-fn nothing_opens_without_a_right_key() {
+fn every_request_requires_valid_credentials() {
     let world = World::start(&[]);
     world.put("/kv/v1/kv/a", "1");
     let address = &world.server.http;
@@ -31,7 +31,7 @@ fn nothing_opens_without_a_right_key() {
             &[("authorization", &*right), ("authorization", &*right)],
             "AccessDenied",
         ),
-        // A page that makes a browser ask.
+        // A web page that makes a browser send the request.
         (
             &[
                 ("authorization", &*right),
@@ -55,7 +55,7 @@ fn nothing_opens_without_a_right_key() {
                 (403, code),
                 "{headers:?}"
             );
-            // A browser that is asked for a password remembers it, and sends it for every page.
+            // A browser that is prompted for a password remembers it, and sends it for every page.
             assert_eq!(refused.header("www-authenticate"), None);
             assert!(!refused.body.contains(&world.root.secret_key));
         }
@@ -64,7 +64,7 @@ fn nothing_opens_without_a_right_key() {
 }
 
 #[test]
-fn a_signature_or_a_token_opens_too() {
+fn signatures_and_tokens_are_also_accepted() {
     let world = World::start(&[]);
     let (status, said) = world
         .root
@@ -86,7 +86,7 @@ fn a_signature_or_a_token_opens_too() {
     let of_s3 = world
         .root
         .send(&world.server.http, "s3", "GET", "/kv/v1/kv/a", b"");
-    assert_eq!(of_s3.0, 403, "a signature for S3 is none here");
+    assert_eq!(of_s3.0, 403, "an S3 signature is not valid here");
 
     let token: Value =
         serde_json::from_str(&ok(world.dir(), &["access-key", "token", "--json"])).unwrap();
@@ -101,7 +101,7 @@ fn a_signature_or_a_token_opens_too() {
     assert_eq!((got.status, &*got.body), (200, "signed"));
 }
 
-/// The same rights as through S3, at once.
+/// The same permissions as through S3, effective immediately.
 #[test]
 fn policies_decide_as_they_do_for_s3() {
     let world = World::start(&[]);
@@ -136,9 +136,10 @@ fn policies_decide_as_they_do_for_s3() {
     assert_eq!(nobody("/kv/v1/kv").status, 403);
 }
 
-/// A policy that allows only what makes a new key must not be passed by a header that has no effect on the writes of a document.
+/// A policy that allows only creating new keys must not be bypassed with a header that has no
+/// effect on a document's writes.
 #[test]
-fn a_header_says_nothing_about_the_writes_of_a_document() {
+fn header_does_not_satisfy_conditions_for_document_writes() {
     let world = World::start(&[]);
     world.put("/kv/v1/kv/a", "1");
     let policy = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Principal":"*","Action":"s3:PutObject","Resource":"arn:aws:s3:::kv/*",
@@ -158,9 +159,9 @@ fn a_header_says_nothing_about_the_writes_of_a_document() {
     assert_eq!(world.get("/kv/v1/kv/a").body, "1");
 }
 
-/// A script whose variable is not set must not overwrite what it has not seen.
+/// A script with an unset variable must not overwrite a value that it has not seen.
 #[test]
-fn an_empty_condition_is_refused() {
+fn empty_condition_is_rejected() {
     let world = World::start(&[]);
     world.put("/kv/v1/kv/a", "1");
     for name in ["if-match", "if-none-match"] {
@@ -171,9 +172,9 @@ fn an_empty_condition_is_refused() {
     assert_eq!(world.get("/kv/v1/kv/a").body, "1");
 }
 
-/// The calls of the project's first README.
+/// Plain curl calls without a bucket or credentials.
 #[test]
-fn programs_on_this_machine_need_no_password_if_a_port_is_opened_for_them() {
+fn local_programs_need_no_password_on_the_kv_port() {
     let port = format!("127.0.0.1:{}", minikv_tests::server::free_port());
     let world = World::start(&["--kv-addr", &port]);
     // As `curl --data-binary` sends it.
@@ -185,14 +186,14 @@ fn programs_on_this_machine_need_no_password_if_a_port_is_opened_for_them() {
     assert_eq!(got.header("content-type"), Some("application/octet-stream"));
     assert_eq!(ok(world.dir(), &["get", "my-key"]), "hello");
 
-    // A page whose name somebody has pointed at this machine.
+    // A page whose host name has been pointed at this machine (DNS rebinding).
     let rebound = [("host", "evil.example:5000")];
     let refused = ask(&port, "GET", "/my-key", &rebound, b"");
     assert_eq!((refused.status, &*refused.code()), (403, "AccessDenied"));
     let page = [("origin", "http://evil.example")];
     let refused = ask(&port, "GET", "/my-key", &page, b"");
     assert_eq!((refused.status, &*refused.code()), (403, "ForeignOrigin"));
-    // It reaches bucket kv alone, whatever the path looks like.
+    // The port reaches only the bucket kv, whatever the path looks like.
     world.put("/kv/v1/demo/a", "1");
     for path in ["/../demo/a", "/demo/a", "/%2e%2e/demo/a"] {
         assert_eq!(ask(&port, "GET", path, &[], b"").status, 404, "{path}");

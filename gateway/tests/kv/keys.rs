@@ -8,7 +8,7 @@ use super::{World, ask, basic};
 
 /// The first line of the manual must work on a new server.
 #[test]
-fn the_first_key_makes_its_bucket_and_is_an_s3_object() {
+fn first_key_creates_its_bucket_and_is_an_s3_object() {
     let world = World::start(&[]);
     let none = world.get("/kv/v1/kv/a");
     assert_eq!((none.status, &*none.code()), (404, "NoSuchBucket"));
@@ -42,9 +42,10 @@ fn the_first_key_makes_its_bucket_and_is_an_s3_object() {
     assert!(world.put("/kv/v1/kv/a", "again") > revision);
 }
 
-/// Encrypted, compressed, in parts: clients see the same bytes through both ports.
+/// Clients see the same bytes through both ports, including encrypted, compressed and multipart
+/// objects.
 #[test]
-fn a_key_reads_whatever_s3_has_stored() {
+fn key_reads_whatever_s3_has_stored() {
     let world = World::start(&[]);
     let text = "all work and no play ".repeat(20_000);
     ok(world.dir(), &["bucket", "create", "packed"]);
@@ -93,14 +94,14 @@ fn a_key_reads_whatever_s3_has_stored() {
     assert_eq!((none.status, &*none.code()), (416, "InvalidRange"));
     assert_eq!(none.header("content-range"), Some("bytes */5242887"));
 
-    // And the other way round, longer than what an entry carries.
+    // The other direction, with a value too long for a Raft entry.
     world.put("/kv/v1/packed/back", &text);
     let (status, read) = world.s3("GET", "/packed/back", b"");
     assert_eq!((status, read == text), (200, true));
 }
 
 #[test]
-fn a_condition_that_does_not_hold_tells_what_is_there() {
+fn failed_condition_reports_the_current_revision() {
     let world = World::start(&[]);
     let none = [("if-none-match", "*")];
     let first = world.ask("PUT", "/kv/v1/kv/lock", &none, b"me");
@@ -140,9 +141,9 @@ fn a_condition_that_does_not_hold_tells_what_is_there() {
     assert_eq!(gone.status, 412);
 }
 
-/// A counter that several programs raise: no step is lost, and none is counted twice.
+/// Several programs increment a counter. No increment is lost or counted twice.
 #[test]
-fn of_writers_with_the_same_revision_one_wins() {
+fn one_of_several_writers_with_the_same_revision_wins() {
     let world = World::start(&[]);
     world.put("/kv/v1/kv/counter", "0");
     let raise = || {
@@ -175,7 +176,7 @@ fn of_writers_with_the_same_revision_one_wins() {
 }
 
 #[test]
-fn keys_are_any_text_and_slips_are_refused() {
+fn keys_can_be_any_text_and_invalid_requests_are_rejected() {
     let world = World::start(&[]);
     for path in [
         "kv/a%20b",
@@ -223,9 +224,9 @@ fn keys_are_any_text_and_slips_are_refused() {
     );
 }
 
-/// As with S3: what a team may store, and who changed what.
+/// Quotas and the audit trail apply as they do for S3.
 #[test]
-fn quotas_count_and_the_trail_knows() {
+fn quotas_apply_and_writes_are_audited() {
     let world = World::start(&[]);
     world.put("/kv/v1/kv/secret-plan", "x");
     ok(
@@ -235,7 +236,7 @@ fn quotas_count_and_the_trail_knows() {
     let full = world.ask("PUT", "/kv/v1/kv/b", &[], &[b'x'; 2000]);
     assert_eq!((full.status, &*full.code()), (507, "QuotaExceeded"));
     let secret = basic(&world.root);
-    // Records are in the store about a second after the answer.
+    // Records reach the store about a second after the response.
     let began = Instant::now();
     let (found, record) = loop {
         let found = ok(
@@ -255,9 +256,9 @@ fn quotas_count_and_the_trail_knows() {
     assert!(!found.contains(secret.trim_start_matches("Basic ")));
 }
 
-/// A lock whose holder died is free again; that of one who lives stays its own.
+/// A lock is released when its holder dies, and kept while its holder renews it.
 #[test]
-fn a_key_with_a_time_to_live_goes_unless_it_is_renewed() {
+fn key_with_a_ttl_expires_unless_renewed() {
     let world = World::start(&[]);
     let (lock, free) = ("/kv/v1/kv/lock?ttl=2s", [("if-none-match", "*")]);
     let taken = world.ask("PUT", lock, &free, b"me");
@@ -284,7 +285,7 @@ fn a_key_with_a_time_to_live_goes_unless_it_is_renewed() {
     let late = world.ask("PATCH", lock, &[], b"");
     assert_eq!((late.status, &*late.code()), (404, "NoSuchKey"));
     let next = world.ask("PUT", lock, &free, b"you");
-    assert!(next.revision() > taken.revision(), "a fencing token rises");
+    assert!(next.revision() > taken.revision(), "the fencing token increases");
 
     for (method, path) in [("PUT", "?ttl=30"), ("PATCH", "?ttl=soon"), ("PATCH", "")] {
         let refused = world.ask(method, &format!("/kv/v1/kv/lock{path}"), &[], b"");

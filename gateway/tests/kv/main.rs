@@ -1,4 +1,4 @@
-//! The key-value API of a real server, asked as curl asks it.
+//! Tests a real server's key-value API with the requests that curl sends.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -53,7 +53,7 @@ impl Answer {
         serde_json::from_str(&self.body).unwrap_or_else(|_| panic!("{} {}", self.head, self.body))
     }
 
-    /// That of a write, or the ETag of a read.
+    /// The revision of a write, or the ETag of a read.
     fn revision(&self) -> String {
         let tag = self
             .header("etag")
@@ -61,7 +61,7 @@ impl Answer {
         tag.trim_matches('"').to_owned()
     }
 
-    /// The code of a refusal.
+    /// The error code of a rejection.
     fn code(&self) -> String {
         self.json()["error"]["code"].as_str().unwrap().to_owned()
     }

@@ -1,4 +1,4 @@
-//! The manual's commands, run as they stand there.
+//! Runs the manual's commands as written.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,7 +16,7 @@ fn blocks(page: &str) -> Vec<(&str, &str)> {
     blocks
 }
 
-/// What differs from run to run has a name in the page.
+/// Replaces values that differ between runs with the page's placeholders.
 fn named(output: &str) -> String {
     let mut named = String::new();
     let mut rest = output;
@@ -39,7 +39,7 @@ fn named(output: &str) -> String {
 }
 
 #[test]
-fn every_example_of_the_manual_works_as_written() {
+fn every_example_in_the_manual_works_as_written() {
     let world = World::start(&[]);
     let page = std::fs::read_to_string(repository().join("docs/kv.md")).unwrap();
     let blocks = blocks(&page);
@@ -50,7 +50,7 @@ fn every_example_of_the_manual_works_as_written() {
             continue;
         }
         script += lines;
-        // What it prints comes right behind it.
+        // The block that follows holds its expected output.
         if let Some(("text", output)) = blocks.get(number + 1) {
             expected += output;
         }
@@ -58,7 +58,7 @@ fn every_example_of_the_manual_works_as_written() {
     let script = script.replace("127.0.0.1:9001", &world.server.http);
     let binary = Path::new(env!("CARGO_BIN_EXE_minikv")).parent().unwrap();
     let path = format!("{}:{}", binary.display(), std::env::var("PATH").unwrap());
-    // Not a pipe: a curl that watches keeps it for some seconds more.
+    // Not a pipe, because a watching curl would keep it open for a few more seconds.
     let errors = world.dir().join("errors");
     let ran = Command::new("bash")
         .args(["-c", &script])

@@ -9,9 +9,9 @@ fn keys(page: &Value) -> Vec<&str> {
     items.map(|item| item["key"].as_str().unwrap()).collect()
 }
 
-/// Keys lie in eight groups.
+/// The keys are spread over eight groups.
 #[test]
-fn a_range_is_in_order_and_complete() {
+fn range_is_sorted_and_complete() {
     let world = World::start(&[]);
     for number in 0..60 {
         world.put(&format!("/kv/v1/kv/j/{number:02}"), &number.to_string());
@@ -43,7 +43,7 @@ fn a_range_is_in_order_and_complete() {
         next = format!("&next={token}");
     }
     assert_eq!(seen, all);
-    // A token of a later page would leave out what happened while the earlier ones were read.
+    // A watch token from a later page would miss changes made while the earlier pages were read.
     assert!(watches[0] && !watches[1..].contains(&true), "{watches:?}");
 
     let page = world
@@ -76,7 +76,7 @@ fn a_range_is_in_order_and_complete() {
 }
 
 #[test]
-fn several_keys_come_in_one_answer() {
+fn several_keys_are_returned_in_one_response() {
     let world = World::start(&[]);
     let revision = world.put("/kv/v1/kv/a", "1");
     world.ask("PUT", "/kv/v1/demo/b", &[], b"\xff\x00");
@@ -93,7 +93,7 @@ fn several_keys_come_in_one_answer() {
         items[2],
         json!({ "key": "kv/a", "revision": revision, "size": 1, "value": "1" })
     );
-    // Too long for an answer with several: a GET has it.
+    // Too long for a multi-key response. It must be read with a GET.
     assert_eq!(
         (&items[3]["size"], items[3].get("value")),
         (&json!((1 << 20) + 1), None)

@@ -18,9 +18,9 @@ impl World {
     }
 }
 
-/// The keys lie in several groups, and the first of them makes bucket `kv`.
+/// The keys are in several groups, and the first of them creates the bucket `kv`.
 #[test]
-fn a_transaction_writes_all_keys_or_none() {
+fn transaction_writes_all_keys_or_none() {
     let world = World::start(&[]);
     let puts: Vec<Value> = (0..20)
         .map(|number| json!({"put": format!("kv/{number}"), "value": "1"}))
@@ -59,9 +59,9 @@ fn a_transaction_writes_all_keys_or_none() {
     assert_eq!(gone.json()["error"]["revision"], Value::Null);
 }
 
-/// Money moves between accounts, and every reader of a transaction's making finds the same sum.
+/// Transactions move money between accounts, and the total stays the same.
 #[test]
-fn no_transfer_is_lost_or_done_by_half() {
+fn no_transfer_is_lost_or_partially_applied() {
     let world = World::start(&[]);
     let account = |number: usize| format!("kv/account-{number}");
     let begin: Vec<Value> = (0..4)
@@ -105,9 +105,9 @@ fn no_transfer_is_lost_or_done_by_half() {
     assert_eq!(sum, 400);
 }
 
-/// Values go the way of every object: what the bucket says of them holds, and S3 reads them.
+/// Values are stored like any object: the bucket's settings apply, and S3 can read them.
 #[test]
-fn features_of_the_bucket_hold_in_a_transaction() {
+fn bucket_settings_apply_in_a_transaction() {
     let world = World::start(&[]);
     ok(world.dir(), &["bucket", "create", "safe"]);
     let rule = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>\
@@ -115,7 +115,8 @@ fn features_of_the_bucket_hold_in_a_transaction() {
     assert_eq!(world.s3("PUT", "/safe?encryption=", rule.as_bytes()).0, 200);
     let on = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     assert_eq!(world.s3("PUT", "/safe?versioning=", on.as_bytes()).0, 200);
-    // Together they are longer than what the entries of a transaction carry, and the last one is longer than any entry.
+    // Together they exceed the inline limit of a transaction, and the last one exceeds that of any
+    // entry.
     let mut puts: Vec<Value> = (0..14)
         .map(|number| json!({"put": format!("safe/{number}"), "value": "x".repeat(60_000)}))
         .collect();
@@ -141,7 +142,7 @@ fn features_of_the_bucket_hold_in_a_transaction() {
 }
 
 #[test]
-fn a_batch_does_each_write_for_itself() {
+fn batch_applies_each_write_independently() {
     let world = World::start(&[]);
     let done = world.post(
         "/kv/v1/_batch",
@@ -185,9 +186,9 @@ fn keys_of_a_transaction_may_have_a_time_to_live() {
     }
 }
 
-/// Nothing is written by somebody who may not write all of it, and the audit trail names each key.
+/// Nothing is written unless the caller may write all of it, and the audit trail names each key.
 #[test]
-fn every_item_is_decided_at_the_door() {
+fn every_item_is_authorized() {
     let world = World::start(&[]);
     world.put("/kv/v1/kv/a", "1");
     ok(
@@ -221,7 +222,7 @@ fn every_item_is_decided_at_the_door() {
 }
 
 #[test]
-fn a_document_that_is_not_clear_is_refused_with_its_place() {
+fn invalid_document_is_rejected_with_the_error_location() {
     let world = World::start(&[]);
     for (document, why) in [
         (
@@ -271,7 +272,7 @@ fn a_document_that_is_not_clear_is_refused_with_its_place() {
 }
 
 #[test]
-fn commands_send_a_document_as_people_save_it() {
+fn commands_accept_documents_with_a_bom_and_crlf() {
     let world = World::start(&[]);
     let file = world.dir().join("commit.json");
     let text = "\u{feff}{\r\n\"if\": [{\"key\": \"kv/a\", \"present\": false}],\r\n\"do\": [{\"put\": \"kv/a\", \"value\": \"1\"}]}\r\n";

@@ -1,4 +1,4 @@
-//! Changes as they come.
+//! Watching changes as they occur.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -12,7 +12,7 @@ use super::process::{Server, minikv, ok};
 use super::signed::Key;
 use super::{World, basic};
 
-/// An answer that goes on.
+/// A streaming response.
 struct Stream {
     lines: BufReader<TcpStream>,
     head: String,
@@ -23,7 +23,7 @@ impl Stream {
         let mut socket = TcpStream::connect(address).unwrap();
         let limit = Some(Duration::from_secs(60));
         socket.set_read_timeout(limit).unwrap();
-        // Without chunks, so that each line is one of the body.
+        // HTTP/1.0 avoids chunked encoding, so each line read is a line of the body.
         let mut request = format!("GET {path} HTTP/1.0\r\nhost: {address}\r\n");
         for (name, value) in headers.iter().filter(|(name, _)| *name != "host") {
             request += &format!("{name}: {value}\r\n");
@@ -93,12 +93,12 @@ fn kinds(events: &[Value]) -> Vec<&str> {
     kinds.map(Option::unwrap).collect()
 }
 
-/// Events of one key in their order; keys of different groups have none.
+/// Groups events by key, in order. Events of keys in different groups are not ordered.
 fn by_key(events: &[Value]) -> BTreeMap<String, Vec<Value>> {
     let mut of: BTreeMap<String, Vec<Value>> = BTreeMap::new();
     for event in events {
         let (key, mut event) = (event["key"].as_str().unwrap(), event.clone());
-        // One that has come further in other groups is as good.
+        // Ignore the token, which may have advanced further in other groups.
         event["token"] = Value::Null;
         of.entry(key.to_owned()).or_default().push(event);
     }
@@ -106,7 +106,7 @@ fn by_key(events: &[Value]) -> BTreeMap<String, Vec<Value>> {
 }
 
 #[test]
-fn whoever_lists_and_then_watches_misses_nothing() {
+fn listing_and_then_watching_misses_nothing() {
     let world = World::start(&[]);
     let first = world.put("/kv/v1/kv/cfg/a", "1");
     let page = world.get("/kv/v1/kv?prefix=cfg/&limit=1").json();
@@ -137,7 +137,7 @@ fn whoever_lists_and_then_watches_misses_nothing() {
     assert_eq!(kinds(b), ["put", "expire"]);
     assert_eq!(b[1]["previous"], b[0]["revision"]);
 
-    // After any of them it goes on with the next one.
+    // Resuming after any event continues with the next one.
     for (number, event) in events.iter().enumerate() {
         let token = event["token"].as_str().unwrap();
         let mut again = world.watch(&format!("kv?watch={token}&prefix=cfg/"));
@@ -146,7 +146,7 @@ fn whoever_lists_and_then_watches_misses_nothing() {
         assert_eq!(by_key(&left), by_key(rest), "after event {number}");
     }
 
-    // What comes later comes at once.
+    // Later changes arrive immediately.
     let fourth = world.put("/kv/v1/kv/cfg/a", "6");
     let next = stream.events(1);
     assert_eq!(
@@ -155,9 +155,9 @@ fn whoever_lists_and_then_watches_misses_nothing() {
     );
 }
 
-/// They begin by reading for themselves, and then share one reader with the others.
+/// They first read the feed themselves, and then share one reader with the others.
 #[test]
-fn watchers_that_come_while_much_is_written_miss_nothing() {
+fn watchers_that_join_during_heavy_writes_miss_nothing() {
     const WRITES: usize = 150;
     let world = World::start(&[]);
     world.put("/kv/v1/kv/a0", "0");
@@ -169,7 +169,7 @@ fn watchers_that_come_while_much_is_written_miss_nothing() {
             let key = event["key"].as_str().unwrap().to_owned();
             let revision = event["revision"].as_str().map(str::to_owned);
             let before = newest.insert(key, revision).flatten();
-            // Each exactly once, though only "at least once" is promised.
+            // Each event arrives exactly once, although only "at least once" is guaranteed.
             if let Some(before) = before {
                 assert_eq!(event["previous"], json!(before));
             }
@@ -193,9 +193,10 @@ fn watchers_that_come_while_much_is_written_miss_nothing() {
     });
 }
 
-/// Plain keys have no versions: a delete marker is a delete, and whatever brings an older value back is a write.
+/// Plain keys have no versions: a delete marker is a delete, and anything that restores an older
+/// value is a write.
 #[test]
-fn versions_look_as_a_reader_of_plain_keys_sees_them() {
+fn version_changes_appear_as_plain_key_changes() {
     let world = World::start(&[]);
     let on = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     assert_eq!(world.s3("PUT", "/demo?versioning=", on.as_bytes()).0, 200);
@@ -250,7 +251,7 @@ fn versions_look_as_a_reader_of_plain_keys_sees_them() {
 }
 
 #[test]
-fn a_token_that_cannot_be_used_says_to_list_again() {
+fn unusable_token_tells_the_client_to_list_again() {
     let world = World::start(&[]);
     world.put("/kv/v1/kv/a", "1");
     let token = world.token("demo");
@@ -259,7 +260,7 @@ fn a_token_that_cannot_be_used_says_to_list_again() {
         ("kv?watch=abc", 400, "InvalidRequest"),
         ("kv?watch=now&limit=1", 400, "InvalidRequest"),
         ("none?watch=now", 404, "NoSuchBucket"),
-        // Of another bucket.
+        // A token from another bucket.
         (&*format!("kv?watch={token}"), 410, "TokenTooOld"),
     ] {
         let refused = world.get(&format!("/kv/v1/{query}"));
@@ -269,7 +270,7 @@ fn a_token_that_cannot_be_used_says_to_list_again() {
             "{query}"
         );
     }
-    // The name is the same, and nobody knows what became of the keys.
+    // The bucket is recreated under the same name, so the history of its keys is unknown.
     assert_eq!(world.s3("DELETE", "/demo", b"").0, 204);
     assert_eq!(world.s3("PUT", "/demo", b"").0, 200);
     let gone = world.get(&format!("/kv/v1/demo?watch={token}"));
@@ -278,9 +279,9 @@ fn a_token_that_cannot_be_used_says_to_list_again() {
     assert!(fix.contains("list the keys again"), "{fix}");
 }
 
-/// A server with room for one request at a time.
+/// The server allows one request at a time.
 #[test]
-fn watchers_take_no_place_and_do_not_hold_up_the_stop() {
+fn watchers_hold_no_slot_and_do_not_delay_shutdown() {
     let limits = [("MINIKV_LIMITS_REQUESTS_IN_FLIGHT", "1")];
     let world = World::start_with(&[], &limits);
     let mut watchers: Vec<Stream> = (0..20).map(|_| world.watch("demo?watch=now")).collect();
@@ -302,13 +303,13 @@ fn watchers_take_no_place_and_do_not_hold_up_the_stop() {
         began.elapsed()
     );
     for watcher in watchers {
-        assert_eq!(watcher.rest(), "", "the last token says where to go on");
+        assert_eq!(watcher.rest(), "", "the last token says where to resume");
     }
     assert!(listener.rest().contains("s3:ObjectCreated:Put"));
 }
 
 #[test]
-fn who_may_no_longer_list_hears_nothing_more() {
+fn watch_ends_when_list_permission_is_lost() {
     let world = World::start(&[]);
     let user = ["user", "create", "ann", "--policy", "readonly"];
     ok(world.dir(), &user);
@@ -327,9 +328,9 @@ fn who_may_no_longer_list_hears_nothing_more() {
     assert!(!rest.contains("hidden"), "{rest}");
 }
 
-/// What `mc watch` reads.
+/// The stream that `mc watch` reads.
 #[test]
-fn listeners_of_minio_hear_of_objects_in_s3s_words() {
+fn minio_listeners_receive_s3_event_records() {
     let world = World::start(&[]);
     // Signed with the values of `events` in this order.
     let path =
@@ -348,7 +349,7 @@ fn listeners_of_minio_hear_of_objects_in_s3s_words() {
     }
     assert_eq!(world.s3("DELETE", "/demo/a/b%20c.jpg", b"").0, 204);
     let mut record = || loop {
-        // Without records: there was something that is not wanted.
+        // A line without records means that an event was filtered out.
         if let Some(record) = stream.json()["Records"].get(0) {
             break record.clone();
         }
@@ -414,11 +415,11 @@ impl Drop for Command {
 }
 
 #[test]
-fn the_command_shows_what_is_there_and_goes_on_after_a_restart() {
+fn watch_command_shows_existing_keys_and_survives_a_restart() {
     let port = format!("127.0.0.1:{}", minikv_tests::server::free_port());
     let fixed = ["--http-addr", &*port];
     let mut world = World::start(&fixed);
-    // The first key makes bucket kv.
+    // The first key creates the bucket kv.
     let mut watch = Command::start(&world, &["watch", "kv/cfg/"]);
     let first = world.put("/kv/v1/kv/cfg/a", "1");
     assert_eq!(watch.line(), format!("{first}  put     kv/cfg/a\n"));

@@ -1,4 +1,5 @@
-//! Events of buckets reach webhooks, whoever dies meanwhile. All servers are on this machine, started by the tests.
+//! Bucket events reach webhooks even if either side crashes. The tests start all servers on this
+//! machine.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -70,7 +71,7 @@ impl World {
         assert_eq!(status, 204, "{said}");
     }
 
-    /// Replaces the rules of `photos`: target, and the rest of the rule.
+    /// Replaces the rules of `photos`. Each is given as a target and the rest of the rule.
     fn rules(&self, rules: &[(&str, &str)]) {
         self.put("/photos?notification", &document(rules));
     }
@@ -84,7 +85,7 @@ impl World {
         lines.find(|line: &Value| line["name"] == name).unwrap()
     }
 
-    /// Ends the process as a power cut would, and starts it again.
+    /// Kills the process and restarts it.
     fn kill_and_start(self) -> World {
         let World { home, server, root } = self;
         server.signal("KILL");
@@ -106,10 +107,10 @@ fn document(rules: &[(&str, &str)]) -> String {
     format!("<NotificationConfiguration>{rules}</NotificationConfiguration>")
 }
 
-/// The receiver is down while keys are written and deleted, and the server is killed. When both are back, every event comes, and those of a
-/// key in their order.
+/// The receiver is down while keys are written and deleted, and the server is killed. Once both are
+/// back, every event arrives, in order per key.
 #[test]
-fn a_receiver_that_was_away_gets_every_event_also_after_a_kill_of_the_server() {
+fn offline_receiver_gets_every_event_even_after_a_server_kill() {
     let world = World::start();
     let receiver = Receiver::start();
     let port = receiver.port;
@@ -137,7 +138,7 @@ fn a_receiver_that_was_away_gets_every_event_also_after_a_kill_of_the_server() {
         let object = &sent.body["Records"][0]["s3"]["object"];
         let key = object["key"].as_str().unwrap().to_owned();
         let events = of_keys.entry(key).or_default();
-        // One that comes again, comes in the same order.
+        // Redeliveries keep the same order.
         if events.iter().all(|(known, _)| *known != sent.sequencer()) {
             events.push((sent.sequencer(), object["size"].clone()));
         }
@@ -157,9 +158,9 @@ fn a_receiver_that_was_away_gets_every_event_also_after_a_kill_of_the_server() {
     }
 }
 
-/// One receiver answers 500 all the time. The other one, and everybody who writes, do not notice.
+/// One receiver always returns 500. The other receiver and all writers are unaffected.
 #[test]
-fn a_dead_receiver_blocks_nobody_and_is_shown() {
+fn failing_receiver_blocks_nothing_and_is_reported() {
     let world = World::start();
     let (dead, lives) = (Receiver::start(), Receiver::start());
     dead.answer(500);
@@ -177,7 +178,7 @@ fn a_dead_receiver_blocks_nobody_and_is_shown() {
     lives.expect(&["ObjectRemoved:Delete 0", "ObjectRemoved:Delete 19"]);
     let until = std::time::Instant::now() + std::time::Duration::from_secs(30);
     while world.target("dead")["error"].is_null() {
-        assert!(std::time::Instant::now() < until, "nobody is told of it");
+        assert!(std::time::Instant::now() < until, "the failure is not reported");
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
     let shown = world.target("dead");

@@ -1,4 +1,4 @@
-//! The example of the manual, run as it stands there.
+//! Runs the manual's example as written.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,7 +9,7 @@ use super::World;
 use super::process::{repository, text};
 use super::receiver::Receiver;
 
-/// Replaces what differs from run to run by its type.
+/// Replaces values that differ between runs with a placeholder.
 fn without_values(event: &mut Value) {
     let record = &mut event["Records"][0];
     for place in [
@@ -29,7 +29,7 @@ fn without_values(event: &mut Value) {
 }
 
 #[test]
-fn the_example_of_the_manual_works_as_written() {
+fn example_in_the_manual_works_as_written() {
     let world = World::start();
     world.run(&["bucket", "delete", "photos"]);
     let receiver = Receiver::start();

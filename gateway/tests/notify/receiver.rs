@@ -1,4 +1,4 @@
-//! A webhook on this machine: it keeps what it was sent, and can die and come back.
+//! A webhook on this machine that records what it receives, and can be stopped and restarted.
 #![allow(dead_code, reason = "each test uses another part")]
 
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ impl Sent {
 struct Shared {
     sent: Mutex<Vec<Sent>>,
     open: Mutex<Vec<TcpStream>>,
-    /// The status of its answers.
+    /// The status of its responses.
     status: AtomicU16,
     is_dead: AtomicBool,
 }
@@ -125,7 +125,7 @@ impl Receiver {
 impl Drop for Receiver {
     fn drop(&mut self) {
         self.shared.is_dead.store(true, Ordering::SeqCst);
-        // Wakes the listener, which ends.
+        // Wake the listener so that it exits.
         drop(TcpStream::connect(("127.0.0.1", self.port)));
         if let Some(accepting) = self.accepting.take() {
             accepting.join().unwrap();
@@ -136,7 +136,7 @@ impl Drop for Receiver {
     }
 }
 
-/// One request of a connection. `None`: there is none any more.
+/// Serves one request of a connection. `None` if there are no more.
 fn serve(stream: &TcpStream, shared: &Shared) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let mut head = String::new();

@@ -1,10 +1,10 @@
-//! Who is told of what: rules, filters, tokens, and what is refused.
+//! Which events reach which target: rules, filters, tokens and rejected configurations.
 
 use super::receiver::Receiver;
 use super::{ALL, World, document};
 
 #[test]
-fn a_rule_tells_of_its_keys_and_events_from_the_moment_when_it_was_put() {
+fn rule_reports_matching_events_from_the_moment_it_is_set() {
     let world = World::start();
     let receiver = Receiver::start();
     let (url, token) = (receiver.url(), world.home.path().join("token"));
@@ -49,7 +49,7 @@ fn a_rule_tells_of_its_keys_and_events_from_the_moment_when_it_was_put() {
     assert_eq!(record["s3"]["bucket"]["name"], "photos");
     assert_eq!(record["s3"]["object"]["size"], 5);
 
-    // Without rules nothing comes, and a rule that is put again begins anew.
+    // Without rules nothing is delivered, and a rule that is set again starts from that point.
     world.rules(&[]);
     world.put("/photos/unheard", "x");
     world.rules(&[("hooks", "<Event>s3:ObjectCreated:*</Event>")]);
@@ -64,7 +64,7 @@ fn a_rule_tells_of_its_keys_and_events_from_the_moment_when_it_was_put() {
 }
 
 #[test]
-fn rules_that_could_not_be_honoured_are_refused_and_those_before_stay() {
+fn invalid_rules_are_rejected_and_existing_rules_are_kept() {
     let world = World::start();
     let receiver = Receiver::start();
     world.define("hooks", &receiver.url());
@@ -96,9 +96,9 @@ fn rules_that_could_not_be_honoured_are_refused_and_those_before_stay() {
     assert_eq!(world.run(&["target", "ls", "--json"]).trim(), "");
 }
 
-/// The target is busy with one bucket when others begin to tell it of theirs.
+/// The target is busy with one bucket when other buckets start sending it events.
 #[test]
-fn the_first_write_after_a_rule_was_put_is_told() {
+fn first_write_after_a_rule_is_set_is_delivered() {
     let world = World::start();
     let receiver = Receiver::start();
     world.define("hooks", &receiver.url());
@@ -120,9 +120,9 @@ fn the_first_write_after_a_rule_was_put_is_told() {
     receiver.expect(&expected);
 }
 
-/// Only root says where the server connects to.
+/// Only root decides where the server connects.
 #[test]
-fn a_user_who_may_do_everything_with_buckets_defines_no_target() {
+fn user_with_full_bucket_access_cannot_define_a_target() {
     let world = World::start();
     world.run(&["user", "create", "alice", "--policy", "readwrite"]);
     let made = world.run(&["access-key", "create", "--user", "alice", "--json"]);

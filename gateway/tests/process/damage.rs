@@ -1,8 +1,8 @@
-//! Damage in the log of a server that does not run.
+//! Damages the log of a stopped server.
 
 use std::path::{Path, PathBuf};
 
-/// In the last place with these bytes.
+/// Flips a bit in the last occurrence of `needle`.
 pub fn flip_a_bit(data_dir: &Path, needle: &str) {
     let files = std::fs::read_dir(data_dir.join("log")).unwrap();
     let mut files: Vec<PathBuf> = files.map(|entry| entry.unwrap().path()).collect();

@@ -31,7 +31,7 @@ thread_local! {
 }
 
 pub struct Cluster {
-    /// Each with its working directory, which is removed after it was killed.
+    /// Each with its working directory, which is removed after the node is killed.
     nodes: Vec<(Server, TempDir)>,
 }
 
@@ -186,8 +186,9 @@ impl Cluster {
         ok(self.nodes[0].1.path(), &["rebalance", "--yes"]);
     }
 
-    /// A gateway writes no `credentials.toml`. With this one the commands of a test use the gateway's S3 port. A gateway refuses some
-    /// admin commands, so those go to a node that does not host group 0.
+    /// A gateway writes no `credentials.toml`. This file makes a test's commands use the gateway's
+    /// S3 port. A gateway rejects some admin commands, so those go to a node that does not host
+    /// group 0.
     fn write_credentials(&self, dir: &Path, gateway: &Server) {
         let mut homes = self.homes();
         let outside = homes.find(|home| json(home, &["status"])["groups"][0]["id"] != 0);

@@ -1,12 +1,12 @@
-//! Files of the repository that are written from what the program says.
+//! Repository files that are generated from the program's output.
 
 use std::collections::BTreeSet;
 
 use crate::process::repository;
 
-/// Compares a file with what it should say now, or writes it when the variable `update` is set.
+/// Compares a file with its expected content, or rewrites it if the variable `update` is set.
 ///
-/// `why` is shown when they differ.
+/// `why` is shown if they differ.
 pub fn compare(path: &str, now: &str, update: &str, why: &str) {
     let file = repository().join(path);
     if std::env::var_os(update).is_some() {
@@ -26,5 +26,5 @@ pub fn compare(path: &str, now: &str, update: &str, why: &str) {
     for line in after.difference(&before) {
         difference.push_str(&format!("  + {line}\n"));
     }
-    panic!("{path} does not say what minikv says now:\n{difference}\n{why}\n");
+    panic!("{path} does not match minikv's current output:\n{difference}\n{why}\n");
 }

@@ -18,7 +18,7 @@ pub struct Metric {
     pub labels: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// All metrics of a server that has answered an S3 request.
+/// All metrics of a server that has handled an S3 request.
 pub fn of(server: &Server) -> Vec<Metric> {
     let (status, scraped) = http(
         &server.http,
@@ -29,7 +29,7 @@ pub fn of(server: &Server) -> Vec<Metric> {
     );
     assert_eq!(status, 200);
     let mut metrics = families(&scraped);
-    // A server shows these only after it has refused a request, or sent events.
+    // A server exposes these only after it has rejected a request or sent events.
     let others = Metrics::default();
     others.slow_down();
     others.notifications(&[Delivered::default()]);

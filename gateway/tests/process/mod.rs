@@ -1,4 +1,4 @@
-//! A real minikv process in a directory of its own, and a few ways to talk to it.
+//! A real minikv process in its own directory, and helpers to talk to it.
 #![allow(
     dead_code,
     clippy::unwrap_used,
@@ -30,12 +30,13 @@ pub fn minikv(dir: &Path, args: &[&str]) -> Command {
             command.env_remove(name);
         }
     }
-    // Small segments: unoptimised test builds look through them at each start, and 70 MiB objects fill several.
+    // Use small segments, because unoptimized test builds scan them at each start, and 70 MiB
+    // objects fill several.
     command.env("MINIKV_STORE_SEGMENT_MIB", "8");
     command
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 pub fn run(dir: &Path, args: &[&str]) -> Output {
     minikv(dir, args).output().unwrap()
 }
@@ -74,7 +75,7 @@ pub struct Server {
     pub s3: String,
     /// Host and port of the HTTP port.
     pub http: String,
-    /// The line that said "ready".
+    /// The JSON line that the server printed when it became ready.
     pub ready: serde_json::Value,
 }
 
@@ -85,7 +86,7 @@ impl Server {
             .unwrap_or_else(|words| panic!("the server did not start: {words}"))
     }
 
-    /// Starts, or gives what it said.
+    /// Starts the server, or returns its output if it fails.
     pub fn try_start(dir: &Path, args: &[&str]) -> Result<Server, String> {
         Server::start_with(dir, args, &[])
     }
@@ -157,7 +158,7 @@ impl Server {
         })
     }
 
-    /// Sends a signal by name.
+    /// Sends the named signal.
     pub fn signal(&self, name: &str) {
         let sent = Command::new("kill")
             .args(["-s", name, &self.child.id().to_string()])
@@ -166,13 +167,13 @@ impl Server {
         assert!(sent.success());
     }
 
-    /// SIGTERM, and how it ended.
+    /// Sends SIGTERM, and returns the exit code and how long the exit took.
     pub fn stop(self) -> (Option<i32>, Duration) {
         self.signal("TERM");
         self.end()
     }
 
-    /// Waits for it to end by itself.
+    /// Waits for the server to exit.
     pub fn end(mut self) -> (Option<i32>, Duration) {
         let began = Instant::now();
         (self.child.wait().unwrap().code(), began.elapsed())
@@ -186,7 +187,7 @@ impl Drop for Server {
     }
 }
 
-/// One plain HTTP request on a connection of its own: status and body.
+/// Sends one plain HTTP request on a new connection, and returns the status and body.
 pub fn http(
     address: &str,
     method: &str,
@@ -200,7 +201,7 @@ pub fn http(
     (status, body.to_owned())
 }
 
-/// The same, with the answer as it came.
+/// Like `http`, but returns the raw response.
 pub fn http_whole(
     address: &str,
     method: &str,

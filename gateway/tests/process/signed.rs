@@ -86,7 +86,7 @@ impl Key {
         http(address, method, path, &headers.collect::<Vec<_>>(), body)
     }
 
-    /// Asks the HTTP port.
+    /// Sends a request to the HTTP port.
     pub fn ask(&self, server: &Server, method: &str, path: &str, body: &str) -> (u16, Value) {
         let (status, said) = self.send(&server.http, "minikv", method, path, body.as_bytes());
         let said = serde_json::from_str(&said).unwrap_or(Value::String(said));

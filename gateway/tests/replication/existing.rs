@@ -1,13 +1,13 @@
-//! What was in a bucket before it had rules.
+//! Objects that existed before the bucket had rules.
 
 use serde_json::Value;
 
 use super::side::until;
 use super::{MARKERS, Pair, document, everything, rule};
 
-/// Waits for the end of a walk that began after `since`, and returns it.
+/// Waits for a resync that started after `since` to finish, and returns it.
 fn walked(pair: &Pair, since: &Value) -> Value {
-    until("existing objects were looked at", || {
+    until("existing objects were scanned", || {
         let walk = pair.status()["resync"].take();
         let is_new = walk["begun_ms"].as_u64() > since.as_u64();
         match is_new && walk["ended_ms"].as_u64() > Some(0) {
@@ -29,7 +29,7 @@ fn fill(pair: &Pair) {
 }
 
 #[test]
-fn a_resync_copies_what_the_other_side_lacks_and_nothing_twice() {
+fn resync_copies_only_what_the_destination_lacks() {
     let pair = Pair::start();
     fill(&pair);
     pair.here.put("/photos?replication", &everything("away"));
@@ -55,9 +55,9 @@ fn a_resync_copies_what_the_other_side_lacks_and_nothing_twice() {
     assert_eq!(pair.equal().len(), 31);
 }
 
-/// Its marker went over alone, because the rule came after the object.
+/// Only the delete marker was replicated, because the rule was added after the object.
 #[test]
-fn what_was_deleted_does_not_come_back_with_a_resync() {
+fn resync_does_not_resurrect_deleted_objects() {
     let pair = Pair::start();
     pair.here.put("/photos/a", "1");
     pair.here.put("/photos?replication", &everything("away"));
@@ -76,7 +76,8 @@ fn what_was_deleted_does_not_come_back_with_a_resync() {
     assert_eq!(pair.there.s3("GET", "/photos/a", "").0, 404);
 }
 
-/// The rule asks for it. Meanwhile others write, the server is killed, and still the versions of each key are in their order.
+/// The rule requests existing objects. Despite concurrent writes and a server kill, the versions of
+/// each key stay in order.
 #[test]
 fn existing_objects_come_before_newer_versions_also_after_a_kill() {
     let mut pair = Pair::start();

@@ -1,4 +1,5 @@
-//! Buckets are copied to another store, whoever dies meanwhile. Both servers are on this machine, started by the tests.
+//! Buckets are replicated to another store even if either side crashes. The tests start both
+//! servers on this machine.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -24,7 +25,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use side::{Side, until};
 
-/// Two servers, each with a bucket `photos` that has versions. The second one is the site `away` of the first.
+/// Two servers, each with a versioned bucket `photos`. The second is the first one's site `away`.
 struct Pair {
     here: Side,
     there: Side,
@@ -120,7 +121,7 @@ fn versions_metadata_tags_and_delete_markers_are_equal_on_both_sides() {
         assert!(answer.contains(line), "{line} is missing in {answer}");
     }
 
-    // Tags that change later follow, those of older versions, too.
+    // Later tag changes are replicated, including those of older versions.
     let oldest = here.ids("in/a b+c.png").pop().unwrap();
     let tags = "<Tagging><TagSet><Tag><Key>class</Key><Value>b</Value></Tag></TagSet></Tagging>";
     here.put(
@@ -135,7 +136,7 @@ fn versions_metadata_tags_and_delete_markers_are_equal_on_both_sides() {
             false => Err(said),
         }
     });
-    // A version that is deleted for good stays over there.
+    // A permanently deleted version stays at the destination.
     let newest = here.ids("empty").remove(0);
     here.delete(&format!("/photos/empty?versionId={newest}"));
     here.put("/photos/last", "x");
@@ -148,9 +149,10 @@ fn versions_metadata_tags_and_delete_markers_are_equal_on_both_sides() {
     assert_eq!(there.versions("empty").len(), 1);
 }
 
-/// The second site is away for a while, and the first one is killed with work in its hands. In the end each version is there once.
+/// The second site is offline for a while, and the first is killed in the middle of replicating. In
+/// the end, each version exists exactly once.
 #[test]
-fn a_site_that_was_away_catches_up_also_after_a_kill_of_the_first() {
+fn offline_site_catches_up_even_after_the_source_is_killed() {
     let mut pair = Pair::start();
     pair.here.put("/photos?replication", &everything("away"));
     pair.here.put("/photos/first", "1");
@@ -198,9 +200,10 @@ fn a_site_that_was_away_catches_up_also_after_a_kill_of_the_first() {
     );
 }
 
-/// `MINIKV_SITE_AWAY` says for how many seconds. Meanwhile others write, and the first server is started again.
+/// `MINIKV_SITE_AWAY` sets the outage in seconds. Meanwhile clients write, and the first server is
+/// restarted.
 #[test]
-fn a_site_may_be_away_for_as_long_as_changes_are_kept() {
+fn site_can_be_offline_for_as_long_as_changes_are_kept() {
     let away = std::env::var("MINIKV_SITE_AWAY").map_or(3, |text| text.parse().unwrap());
     let mut pair = Pair::start();
     pair.here.put("/photos?replication", &everything("away"));
@@ -226,14 +229,15 @@ fn a_site_may_be_away_for_as_long_as_changes_are_kept() {
     let back = Instant::now();
     assert_eq!(pair.equal().len(), 301);
     println!(
-        "away for {away:?}: 300 changes arrived within {:?}",
+        "offline for {away:?}: 300 changes arrived within {:?}",
         back.elapsed()
     );
 }
 
-/// One object of 65 MiB in one piece, one in parts. The server is killed while they are on their way.
+/// One single-part object of 65 MiB, and one multipart object. The server is killed during the
+/// transfer.
 #[test]
-fn large_objects_arrive_whole_also_after_a_kill() {
+fn large_objects_arrive_intact_even_after_a_kill() {
     let mut pair = Pair::start();
     pair.here.run(&["bucket", "compression", "photos", "zstd"]);
     pair.here.put("/photos?replication", &everything("away"));
@@ -268,17 +272,18 @@ fn large_objects_arrive_whole_also_after_a_kill() {
             there => Err(format!("{there:?} {}", pair.status())),
         });
     }
-    // What came in parts has the same parts, and so the same ETag.
+    // A multipart object keeps its parts, and therefore its ETag.
     assert_eq!(pair.here.versions("parts"), pair.there.versions("parts"));
 }
 
-/// An object that the other side can never take is listed with the reason, and those after it arrive.
+/// An object that the destination can never accept is listed with the reason, and later objects
+/// still arrive.
 #[test]
-fn an_object_that_is_refused_for_good_holds_up_no_other() {
+fn permanently_rejected_object_blocks_no_others() {
     let pair = Pair::start();
     let (here, there) = (&pair.here, &pair.there);
     here.put("/photos?replication", &everything("away"));
-    // Neither metadata nor tags have room for the mark of a replica.
+    // Neither the metadata nor the tags have space for the replica marker.
     let tags: Vec<String> = (0..10).map(|number| format!("{number}=x")).collect();
     let full = "x".repeat(2_040);
     let (status, said) = here.send(
@@ -298,7 +303,7 @@ fn an_object_that_is_refused_for_good_holds_up_no_other() {
             _ => Err(pair.status().to_string()),
         }
     });
-    let status = until("the refused one is listed", || {
+    let status = until("the rejected one is listed", || {
         let status = pair.status();
         match status["failed"] == 1 {
             true => Ok(status),

@@ -1,4 +1,4 @@
-//! The example of the manual, run as it stands there.
+//! Runs the manual's example as written.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use super::process::{repository, text};
 use super::side::{Side, until};
 
 #[test]
-fn the_example_of_the_manual_works_as_written() {
+fn example_in_the_manual_works_as_written() {
     let (here, there) = (Side::start(), Side::start());
     for side in [&here, &there] {
         side.run(&["bucket", "delete", "photos"]);

@@ -1,12 +1,12 @@
-//! Which rules are taken, and which way they lead.
+//! Which rules are accepted, and in which direction they replicate.
 
 use super::side::{Side, until};
 use super::signed::Key;
 use super::{MARKERS, NO_MARKERS, Pair, document, everything, rule};
 
-/// What one side copies must not come back to it.
+/// Objects that one side replicates must not come back to it.
 #[test]
-fn a_rule_back_is_refused_and_replicas_are_never_carried_on() {
+fn reverse_rule_is_rejected_and_replicas_are_not_replicated() {
     let pair = Pair::start();
     let (here, there) = (&pair.here, &pair.there);
     here.put("/photos?replication", &everything("away"));
@@ -15,7 +15,7 @@ fn a_rule_back_is_refused_and_replicas_are_never_carried_on() {
     assert_eq!(status, 400, "{said}");
     assert!(said.contains("one way"), "{said}");
 
-    // To another bucket it is allowed, and what came from here does not come back there.
+    // A rule to another bucket is allowed, but replicas are not sent back to it.
     here.make("others");
     let to_others = everything("back").replace("back:photos", "back:others");
     there.put("/photos?replication", &to_others);
@@ -94,7 +94,7 @@ fn rules_choose_by_prefix_tag_and_priority() {
 }
 
 #[test]
-fn rules_that_could_not_be_honoured_are_refused_by_name() {
+fn unsupported_rules_are_rejected_with_the_reason() {
     let pair = Pair::start();
     let (here, there) = (&pair.here, &pair.there);
     let fine = everything("away");
@@ -141,7 +141,7 @@ fn rules_that_could_not_be_honoured_are_refused_by_name() {
         "{said}"
     );
 
-    // Tools that know ARNs of AWS only can name a site, too.
+    // Tools that only know AWS ARNs can also name a site.
     here.put(
         "/photos?replication",
         &with(
@@ -162,14 +162,14 @@ fn rules_that_could_not_be_honoured_are_refused_by_name() {
     assert_eq!(here.run(&["site", "ls", "--json"]).trim(), "");
 }
 
-/// Only root says where the server connects to, and with which keys.
+/// Only root decides where the server connects, and with which keys.
 #[test]
-fn a_user_who_may_do_everything_with_buckets_defines_no_site() {
+fn user_with_full_bucket_access_cannot_define_a_site() {
     let side = Side::start();
     side.run(&["user", "create", "alice", "--policy", "readwrite"]);
     let made = side.run(&["access-key", "create", "--user", "alice", "--json"]);
     let alice = Key::of(&serde_json::from_str(&made).unwrap());
-    // Its own address: whatever goes wrong here, nobody else is connected to.
+    // Use the server's own address, so that a failure here cannot connect to any other host.
     let endpoint = format!("http://{}", side.address);
     let site = serde_json::json!({ "endpoint": endpoint, "access_key": "a", "secret_key": "b" });
     let site = &*site.to_string();

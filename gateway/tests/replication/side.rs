@@ -13,14 +13,15 @@ use super::signed::Key;
 /// A site that is down is reported after a second.
 const FEW_ATTEMPTS: (&str, &str) = ("MINIKV_OUTBOUND_ATTEMPTS", "3");
 
-/// Tries until it succeeds, or says after two minutes what was there instead: a site that was away is tried once a minute.
+/// Retries until `look` succeeds, or panics with its last result after two minutes. A site that was
+/// offline is retried once a minute.
 pub fn until<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
     let end = Instant::now() + Duration::from_secs(120);
     loop {
         match look() {
             Ok(found) => return found,
             Err(found) if Instant::now() > end => {
-                panic!("{what}: not after two minutes, but {found}")
+                panic!("timed out after two minutes waiting until {what}; found {found}")
             }
             Err(_) => std::thread::sleep(Duration::from_millis(100)),
         }
@@ -31,12 +32,12 @@ pub struct Side {
     pub home: TempDir,
     server: Option<Server>,
     pub root: Key,
-    /// Of its S3 port.
+    /// The address of its S3 port.
     pub address: String,
 }
 
 impl Side {
-    /// With a bucket `photos` that has versions.
+    /// Starts a server with a versioned bucket `photos`.
     pub fn start() -> Side {
         Side::start_with(&[])
     }
@@ -74,7 +75,7 @@ impl Side {
         server.end();
     }
 
-    /// At the address that it had.
+    /// Restarts at the same address.
     pub fn start_again(&mut self) {
         let server = Server::start_with(
             self.home.path(),
@@ -128,7 +129,7 @@ impl Side {
         (status, body.unwrap_or_default())
     }
 
-    /// Status and whole answer.
+    /// Status and whole response.
     pub fn send(
         &self,
         method: &str,
@@ -172,7 +173,7 @@ impl Side {
         assert_eq!(status, 204, "{path}: {said}");
     }
 
-    /// An object in parts.
+    /// Uploads a multipart object.
     pub fn upload(&self, path: &str, parts: &[&[u8]]) {
         let (_, begun) = self.s3("POST", &format!("{path}?uploads"), "");
         let id = Element::parse(&begun)

@@ -1,4 +1,5 @@
-//! A collector on this machine: it keeps the spans that it was sent, and can refuse, be slow or go away.
+//! A collector on this machine that records the spans it receives, and can reject them, be slow or
+//! go offline.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -20,9 +21,9 @@ struct Shared {
     resource: Mutex<Vec<KeyValue>>,
     spans: Mutex<Vec<Span>>,
     asked: AtomicU64,
-    /// The status of its answers.
+    /// The status of its responses.
     status: AtomicU16,
-    /// Before each answer.
+    /// The delay before each response.
     delay_ms: AtomicU64,
     is_dead: AtomicBool,
 }
@@ -70,12 +71,12 @@ impl Collector {
         self.shared.delay_ms.store(delay, Ordering::SeqCst);
     }
 
-    /// Messages that came, also those that it refused.
+    /// The number of messages received, including rejected ones.
     pub fn asked(&self) -> u64 {
         self.shared.asked.load(Ordering::SeqCst)
     }
 
-    /// Of the last message.
+    /// The head of the last message.
     pub fn head(&self) -> String {
         self.shared.heads.lock().last().cloned().unwrap()
     }
@@ -88,7 +89,7 @@ impl Collector {
         self.shared.spans.lock().clone()
     }
 
-    /// Waits for a span that fits, and gives it with its children.
+    /// Waits for a matching span, and returns it with its children.
     pub fn wait(&self, fits: impl Fn(&Span) -> bool) -> (Span, Vec<Span>) {
         let began = Instant::now();
         loop {
@@ -109,7 +110,7 @@ impl Collector {
 impl Drop for Collector {
     fn drop(&mut self) {
         self.shared.is_dead.store(true, Ordering::SeqCst);
-        // Wakes the listener, which ends.
+        // Wake the listener so that it exits.
         drop(TcpStream::connect(("127.0.0.1", self.port)));
         if let Some(accepting) = self.accepting.take() {
             accepting.join().unwrap();
@@ -127,7 +128,7 @@ pub fn text(attributes: &[KeyValue], name: &str) -> Option<String> {
     }
 }
 
-/// One request of a connection. `None`: there is none any more.
+/// Serves one request of a connection. `None` if there are no more.
 fn serve(stream: &TcpStream, shared: &Shared) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let mut head = String::new();

@@ -1,4 +1,4 @@
-//! `minikv explain`: somebody has the id of a request, and wants to know what became of it.
+//! `minikv explain`: a user has a request ID and wants to know what happened to the request.
 
 use serde_json::Value;
 
@@ -15,7 +15,7 @@ impl World {
         ok(self.home.path(), args)
     }
 
-    /// Sends a request, and gives the id of its answer.
+    /// Sends a request, and returns the request ID from its response.
     fn send(&self, key: &Key, method: &str, path: &str, body: &[u8]) -> String {
         let address = &self.server.s3;
         let signed = key.sign(address, "s3", method, path, body);
@@ -64,9 +64,10 @@ impl World {
     }
 }
 
-/// A program of a team gets 403. Its administrator asks why; that of another team learns nothing.
+/// A team's program gets 403. The team's administrator can see why, but another team's
+/// administrator learns nothing.
 #[test]
-fn a_refusal_is_explained_to_those_whom_it_concerns() {
+fn denial_is_explained_only_to_the_affected_tenant() {
     let home = tempfile::tempdir().unwrap();
     let server = Server::start_node(home.path(), &[]);
     let world = World { home, server };
@@ -114,7 +115,7 @@ fn a_refusal_is_explained_to_those_whom_it_concerns() {
         is_forwarded || shown.contains("fsync and commit, group"),
         "{shown}"
     );
-    // A wrong signature, and a read, which no trail has.
+    // A wrong signature, and a read, which the trail does not record.
     let forger = Key {
         secret_key: "not-the-secret".to_owned(),
         ..reader
@@ -129,7 +130,7 @@ fn a_refusal_is_explained_to_those_whom_it_concerns() {
         "GetObject"
     );
 
-    // After a restart, the trail still has what was refused.
+    // After a restart, the trail still has the denied request.
     let World { home, server } = world;
     assert_eq!(server.stop().0, Some(0));
     let server = Server::start_node(home.path(), &[]);

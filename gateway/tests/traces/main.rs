@@ -1,4 +1,4 @@
-//! Traces of a real server reach a collector, and a collector that does not take them costs no request anything.
+//! A real server's traces reach a collector, and a failing collector does not affect requests.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -62,9 +62,9 @@ impl World {
     }
 }
 
-/// An application traces its uploads, and finds in them what the store did.
+/// An application traces its uploads, and its traces show what the store did.
 #[test]
-fn a_request_is_a_span_of_its_callers_trace_with_a_span_for_each_step() {
+fn request_joins_the_callers_trace_with_a_span_per_step() {
     let collector = Collector::start();
     let world = World::start(
         &collector.url(),
@@ -121,7 +121,7 @@ fn a_request_is_a_span_of_its_callers_trace_with_a_span_for_each_step() {
     assert!(head.starts_with("POST /v1/traces "), "{head}");
     assert!(head.contains("Bearer collector-secret-8812"), "{head}");
 
-    // A larger one, which is staged and read in frames; and administration.
+    // A larger object, which is staged and read in frames, and an admin call.
     let large = vec![7; 3 << 20];
     assert_eq!(world.s3("PUT", "/demo/large", &[], &large), 200);
     let has = |steps: &[_], name: &str| {
@@ -150,19 +150,19 @@ fn a_request_is_a_span_of_its_callers_trace_with_a_span_for_each_step() {
     let began = Instant::now();
     assert_eq!(world.s3("HEAD", "/demo/large", &[], b""), 200);
     assert_eq!(world.server.stop().0, Some(0));
-    // What was not sent yet goes out before the end.
+    // Pending traces are sent before exit.
     collector.wait(|span| span.name == "HeadObject");
     assert!(began.elapsed() < Duration::from_secs(20));
 }
 
 #[test]
-fn a_caller_that_does_not_trace_is_not_traced() {
+fn request_that_the_caller_does_not_sample_is_not_traced() {
     let collector = Collector::start();
     let world = World::start(&collector.url(), &[]);
     let not_sampled = format!("00-{TRACE}-00f067aa0ba902b7-00");
     let headers = [("traceparent", &*not_sampled)];
     assert_eq!(world.s3("HEAD", "/demo", &headers, b""), 200);
-    // A bad one counts as none.
+    // An invalid header is ignored.
     let headers = [("traceparent", "00-nonsense-01")];
     assert_eq!(world.s3("GET", "/demo?location", &headers, b""), 200);
     let (span, _) = collector.wait(|span| span.name == "GetBucketLocation");
@@ -171,9 +171,10 @@ fn a_caller_that_does_not_trace_is_not_traced() {
     assert!(!names.collect::<Vec<_>>().contains(&"HeadBucket".to_owned()));
 }
 
-/// A collector that is slow, refuses, or is away costs traces, which are counted; requests go on as before.
+/// If the collector is slow, rejects messages or is offline, traces are dropped and counted.
+/// Requests are unaffected.
 #[test]
-fn a_collector_that_takes_nothing_slows_nobody() {
+fn failing_collector_does_not_slow_requests() {
     let collector = Collector::start();
     let small_queue = [
         ("OTEL_BSP_MAX_QUEUE_SIZE", "20"),
@@ -182,7 +183,7 @@ fn a_collector_that_takes_nothing_slows_nobody() {
     let world = World::start(&collector.url(), &small_queue);
     collector.answer(200, Duration::from_secs(5));
     let began = Instant::now();
-    // One message waits for its answer, and the queue behind it is full.
+    // One message is waiting for its response, and the queue behind it is full.
     while world.metric("minikv_trace_lost_requests_total") < 10 {
         assert_eq!(world.s3("HEAD", "/demo", &[], b""), 200);
         assert!(began.elapsed() < Duration::from_secs(30));
@@ -193,7 +194,7 @@ fn a_collector_that_takes_nothing_slows_nobody() {
         began.elapsed()
     );
 
-    // It refuses.
+    // The collector rejects messages.
     collector.answer(400, Duration::ZERO);
     let began = Instant::now();
     while collector.asked() < 3 {
@@ -209,7 +210,7 @@ fn a_collector_that_takes_nothing_slows_nobody() {
         assert!(began.elapsed() < Duration::from_secs(30));
     }
 
-    // It is gone. The server goes on, and ends in time.
+    // The collector is offline. The server keeps serving and shuts down in time.
     drop(collector);
     assert_eq!(world.s3("PUT", "/demo/a", &[], b"a"), 200);
     let (code, took) = world.server.stop();
@@ -217,9 +218,9 @@ fn a_collector_that_takes_nothing_slows_nobody() {
     assert!(took < Duration::from_secs(10), "{took:?}");
 }
 
-/// A variable that was set for all programs of a machine keeps no store from starting.
+/// A variable that is set machine-wide must not prevent the server from starting.
 #[test]
-fn a_server_starts_with_variables_that_it_cannot_follow() {
+fn server_starts_with_unsupported_otel_variables() {
     let collector = Collector::start();
     let world = World::start(&collector.url(), &[("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc")]);
     assert_eq!(world.s3("HEAD", "/demo", &[], b""), 200);

@@ -1,4 +1,5 @@
-//! Calls of AWS's other APIs that Terraform makes for a bucket: whose key it is (STS), and tags by ARN (S3 Control).
+//! Calls to other AWS APIs that Terraform makes for a bucket: caller identity (STS) and tags by ARN
+//! (S3 Control).
 
 use http::{HeaderMap, HeaderValue, Method, Request};
 use minikv::auth::canonical::CanonicalRequest;
@@ -16,7 +17,8 @@ async fn sts(world: &World, action: &str, secret: &str, body_sent: Option<&str>)
     send_to_sts(world, &body, (ACCESS_KEY, secret), None, body_sent).await
 }
 
-/// Signed as for every service but S3: without a header for the hash of the body. `token`: of temporary credentials.
+/// Signed as for every service except S3: without a header for the body hash. `token`: the session
+/// token of temporary credentials.
 pub async fn send_to_sts(
     world: &World,
     body: &str,
@@ -71,7 +73,7 @@ pub async fn send_to_sts(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_holder_of_a_key_learns_its_account() {
+async fn get_caller_identity_returns_the_account() {
     let world = World::start().await;
     let reply = sts(&world, "GetCallerIdentity", SECRET_KEY, None).await;
     assert_eq!(reply.status, 200, "{}", reply.text());
@@ -105,9 +107,9 @@ pub fn refused_by(reply: &Reply, status: u16, code: &str) {
     );
 }
 
-/// The tags by ARN are those of GetBucketTagging, under whatever host the SDK asks.
+/// The tags by ARN are the same as those of GetBucketTagging, whichever host the SDK uses.
 #[tokio::test(flavor = "multi_thread")]
-async fn tags_of_a_bucket_are_read_and_changed_by_its_arn() {
+async fn bucket_tags_are_read_and_changed_by_arn() {
     let world = World::with_bucket().await;
     let arn = "/v20180820/tags/arn%3Aaws%3As3%3A%3A%3Abucket";
     let call = |method: Method, uri: &str, host: &str| {

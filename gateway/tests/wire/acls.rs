@@ -9,7 +9,7 @@ const BOB: (&str, &str) = ("BOB", "a-users-secret");
 
 const EVERYBODY: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 
-/// Two accounts, and a bucket of alice.
+/// Two accounts, and a bucket owned by alice.
 async fn world_of_alice(ownership: &str) -> World {
     let world = World::start().await;
     for (key, id) in [("ALICE", "alice"), ("BOB", "bob")] {
@@ -42,7 +42,8 @@ async fn done(call: Call<'_>) {
     assert!((200..300).contains(&reply.status), "{}", reply.text());
 }
 
-/// Whoever loses against other changes again and again is asked to try once more, as SDKs do.
+/// Retries after a 503, as SDKs do. A request gets one if it repeatedly loses against concurrent
+/// changes.
 async fn done_at_last<'a>(call: impl Fn() -> Call<'a>) {
     for _ in 0..10 {
         let reply = call().send().await;
@@ -51,12 +52,12 @@ async fn done_at_last<'a>(call: impl Fn() -> Call<'a>) {
             return;
         }
     }
-    panic!("it never had its turn");
+    panic!("the request never succeeded");
 }
 
-/// An application such as Mastodon says with each file whether everybody may see it.
+/// An application such as Mastodon specifies for each file whether it is public.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_object_is_public_while_its_acl_says_so() {
+async fn object_is_public_while_its_acl_says_so() {
     let world = world_of_alice("ObjectWriter").await;
     let put = |uri, acl| {
         world
@@ -87,15 +88,15 @@ async fn an_object_is_public_while_its_acl_says_so() {
     let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>2</Value></Tag></TagSet></Tagging>";
     done(world.put("/hers/open?tagging").body(tags).by(ALICE)).await;
     assert_eq!(status(world.get("/hers/open").by(BOB)).await, 200);
-    // Who may read it may not change that.
+    // Permission to read an object does not allow changing its ACL.
     let taken = world.put("/hers/open?acl").with("x-amz-acl", "public-read");
     taken.by(BOB).send().await.refused(403, "AccessDenied");
     world.stop().await;
 }
 
-/// A copy starts anew, and an upload in parts begins with its ACL.
+/// A copy does not inherit the ACL, and a multipart upload gets its ACL when it is created.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_way_to_write_takes_an_acl() {
+async fn every_write_operation_accepts_an_acl() {
     let world = world_of_alice("BucketOwnerPreferred").await;
     let put = world.put("/hers/a").body("x").by(ALICE);
     done(
@@ -138,7 +139,7 @@ async fn every_way_to_write_takes_an_acl() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn grants_let_in_those_that_they_name() {
+async fn grants_give_access_to_their_grantees() {
     let world = world_of_alice("ObjectWriter").await;
     done(world.put("/hers/key").body("x").by(ALICE)).await;
     let list = || status(world.get("/hers").by(BOB));
@@ -154,7 +155,7 @@ async fn grants_let_in_those_that_they_name() {
     let told = world.get("/hers?acl").by(ALICE).send().await;
     assert_eq!(told.all("ID"), ["alice", "alice", "bob", "eve"]);
 
-    // What was read can be put again, and sent back changed.
+    // An ACL that was read can be sent back, unchanged or modified.
     let told = told.text();
     let document = told.split_once('\n').unwrap().1.to_owned();
     done(world.put("/hers?acl").body(document.clone()).by(ALICE)).await;
@@ -169,9 +170,9 @@ async fn grants_let_in_those_that_they_name() {
     world.stop().await;
 }
 
-/// The owner of a bucket reads what others wrote there only if they let it.
+/// A bucket's owner can read objects that others wrote there only if they allow it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_writer_owns_its_object_unless_it_gives_it_away() {
+async fn writer_owns_its_object_unless_it_transfers_ownership() {
     let world = world_of_alice("ObjectWriter").await;
     let share = world.put("/hers?acl").by(ALICE);
     done(share.with("x-amz-acl", "public-read-write")).await;
@@ -236,7 +237,7 @@ async fn acls_have_an_effect_while_they_are_enabled() {
         let told = world.get("/hers?ownershipControls").by(ALICE).send().await;
         assert_eq!(told.one("ObjectOwnership"), name);
         assert_eq!(read().await, expected, "{name}");
-        // Tags lie beside the ACL, and leave it alone.
+        // Tags are stored next to the ACL, and changing them does not affect it.
         let none = "<Tagging><TagSet/></Tagging>";
         done(world.put("/hers/open?tagging").body(none).by(ALICE)).await;
     }
@@ -250,7 +251,7 @@ async fn acls_have_an_effect_while_they_are_enabled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_block_of_public_access_wins_over_acls() {
+async fn public_access_block_overrides_acls() {
     let world = world_of_alice("ObjectWriter").await;
     let put = |uri| {
         let put = world.put(uri).body("x").by(ALICE);
@@ -284,7 +285,7 @@ async fn a_block_of_public_access_wins_over_acls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_acl_cannot_mean_is_refused_by_name() {
+async fn invalid_acls_are_rejected_with_specific_errors() {
     let world = world_of_alice("ObjectWriter").await;
     let many: Vec<String> = (0..101).map(|number| format!("id=u{number}")).collect();
     for (headers, code) in [
@@ -328,9 +329,10 @@ async fn what_an_acl_cannot_mean_is_refused_by_name() {
     world.stop().await;
 }
 
-/// Who shuts an object is told so once it is shut, whoever tags it at that moment.
+/// Once a request that makes an object private has succeeded, the object is private, even if it is
+/// being tagged concurrently.
 #[tokio::test(flavor = "multi_thread")]
-async fn tags_that_change_at_once_do_not_bring_an_acl_back() {
+async fn concurrent_tag_changes_do_not_restore_an_old_acl() {
     let world = world_of_alice("ObjectWriter").await;
     done(world.put("/hers/key").body("x").by(ALICE)).await;
     let set = |acl| world.put("/hers/key?acl").with("x-amz-acl", acl).by(ALICE);

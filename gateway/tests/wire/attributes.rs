@@ -49,7 +49,7 @@ async fn upload(world: &World, key: &str, algorithm: &str, kind: &str) -> Vec<Ve
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_object_tells_the_attributes_it_is_asked_for() {
+async fn only_the_requested_attributes_are_returned() {
     let world = World::with_bucket().await;
     let etag = world
         .store("/bucket/key", "hello")
@@ -139,7 +139,7 @@ async fn an_object_tells_the_attributes_it_is_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_parts_of_an_object_are_told_in_pages_with_their_checksums() {
+async fn parts_are_listed_in_pages_with_their_checksums() {
     let world = World::with_bucket().await;
     let bodies = upload(&world, "key", "SHA256", "COMPOSITE").await;
     let sums: Vec<String> = bodies
@@ -176,9 +176,10 @@ async fn the_parts_of_an_object_are_told_in_pages_with_their_checksums() {
     world.stop().await;
 }
 
-/// SDKs download large objects part by part. One that is uploaded anew meanwhile is there all the time.
+/// SDKs download large objects part by part. An object that is being overwritten stays readable
+/// throughout.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_parts_of_an_object_that_is_overwritten_are_never_missing() {
+async fn parts_of_an_overwritten_object_are_never_missing() {
     let world = World::with_bucket().await;
     let overwrite = async || {
         let opened = world.post("/bucket/key?uploads").send().await;
@@ -212,7 +213,7 @@ async fn the_parts_of_an_object_that_is_overwritten_are_never_missing() {
 
 /// SDKs that download in parts verify each part by its own checksum.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_is_read_with_its_own_checksum() {
+async fn part_is_read_with_its_own_checksum() {
     let world = World::with_bucket().await;
     for (key, name, kind, algorithm) in [
         ("a", "SHA256", "COMPOSITE", Algorithm::Sha256),

@@ -6,7 +6,7 @@ use http::{HeaderValue, Method};
 use minikv::object::checksum::Algorithm;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_does_not_sign_gets_nowhere() {
+async fn unsigned_requests_are_denied() {
     let world = World::with_bucket().await;
     for (method, uri) in [
         (Method::GET, "/"),
@@ -33,7 +33,7 @@ async fn who_does_not_sign_gets_nowhere() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_signatures_and_clocks_are_refused() {
+async fn wrong_signatures_and_skewed_clocks_are_rejected() {
     let world = World::with_bucket().await;
     let (mut request, body) = world.put("/bucket/key").body("x").build();
     *request.uri_mut() = "/bucket/other".parse().unwrap();
@@ -68,7 +68,7 @@ async fn wrong_signatures_and_clocks_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn presigned_urls_end() {
+async fn presigned_urls_expire() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     assert_eq!(
@@ -111,7 +111,7 @@ async fn presigned_urls_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn credentials_in_header_and_query_are_refused_together() {
+async fn credentials_in_both_header_and_query_are_rejected() {
     let world = World::with_bucket().await;
     let (presigned, _) = world.get("/bucket").payload(Payload::Presigned(60)).build();
     let (mut signed, _) = world.get("/bucket").build();
@@ -124,7 +124,7 @@ async fn credentials_in_header_and_query_are_refused_together() {
 
 /// An added header must not turn a signed PUT into a copy.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_signed_is_not_obeyed() {
+async fn unsigned_amz_headers_are_rejected() {
     let world = World::with_bucket().await;
     world.store("/bucket/secret", "secret").await;
     for payload in [Payload::Signed, Payload::Presigned(60)] {
@@ -148,7 +148,7 @@ async fn what_is_not_signed_is_not_obeyed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_header_that_is_sent_twice_is_refused() {
+async fn duplicate_header_is_rejected() {
     let world = World::with_bucket().await;
     for (name, value) in [
         ("x-amz-date", "20261122T000000Z"),
@@ -272,7 +272,7 @@ async fn bad_framing_stores_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_of_another_length_stores_nothing() {
+async fn body_with_the_wrong_length_stores_nothing() {
     let world = World::with_bucket().await;
     for size in [11, 300_000_usize] {
         for declared in [size - 1, size + 1] {
@@ -296,7 +296,7 @@ async fn a_body_of_another_length_stores_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_xml_is_refused() {
+async fn bad_xml_is_rejected() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     for bad in [
@@ -329,9 +329,10 @@ async fn bad_xml_is_refused() {
     world.stop().await;
 }
 
-/// Every call that takes XML refuses a wrong document with S3's code, and changes nothing.
+/// Every operation that takes XML rejects a wrong document with S3's error code, and changes
+/// nothing.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_document_of_another_kind_is_refused_everywhere() {
+async fn wrong_document_is_rejected_by_every_operation() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     let upload = world
@@ -376,7 +377,7 @@ async fn a_document_of_another_kind_is_refused_everywhere() {
 
 /// A key in a CDATA section is read completely, so the right object is deleted.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_in_a_cdata_section_is_the_whole_key() {
+async fn key_in_a_cdata_section_is_read_completely() {
     let world = World::with_bucket().await;
     for key in ["a", "ab%26"] {
         world.store(&format!("/bucket/{key}"), "x").await;
@@ -391,7 +392,7 @@ async fn a_key_in_a_cdata_section_is_the_whole_key() {
 
 /// A 405 lists the methods that S3 has.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_method_that_does_not_fit_hears_those_that_do() {
+async fn method_not_allowed_lists_the_allowed_methods() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     for (method, uri, kind, allow) in [
@@ -445,7 +446,7 @@ async fn a_method_that_does_not_fit_hears_those_that_do() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn methods_that_are_not_done_are_refused() {
+async fn unsupported_methods_are_rejected() {
     let world = World::with_bucket().await;
     world
         .request(Method::PATCH, "/bucket/key")
@@ -461,9 +462,10 @@ async fn methods_that_are_not_done_are_refused() {
     world.stop().await;
 }
 
-/// A client that is still sending gets the error and not a reset: the rest of its body is read and dropped.
+/// A client that is still sending gets the error instead of a reset, because the rest of its body
+/// is read and discarded.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_upload_is_read_away_so_that_the_refusal_is_heard() {
+async fn rejected_upload_is_drained_so_the_client_sees_the_error() {
     let world = World::with_bucket().await;
     let reply = world
         .put("/nowhere/key")
@@ -474,9 +476,9 @@ async fn a_refused_upload_is_read_away_so_that_the_refusal_is_heard() {
     world.stop().await;
 }
 
-/// A client that waits for `100 Continue` must not send a body that is refused anyway.
+/// A client that waits for `100 Continue` must not be made to send a body that will be rejected.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_client_that_waits_is_not_asked_for_its_body() {
+async fn rejected_client_is_not_sent_100_continue() {
     let world = World::with_bucket().await;
     let (request, _) = world
         .put("/nowhere/key")
@@ -485,7 +487,7 @@ async fn a_refused_client_that_waits_is_not_asked_for_its_body() {
         .build();
     let body = futures::stream::poll_fn(
         |_| -> std::task::Poll<Option<Result<http_body::Frame<Bytes>, std::io::Error>>> {
-            panic!("the body was asked for")
+            panic!("the body was read")
         },
     );
     let response = world
@@ -516,9 +518,9 @@ pub const PARSED: [&str; 16] = [
     "x-amz-website-redirect-location",
 ];
 
-/// The signer of this client signs no values that are no text; they are signed in `signatures`.
+/// This client's signer does not sign non-text values. `signatures` covers signed ones.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_header_value_makes_it_fail() {
+async fn no_header_value_causes_a_server_error() {
     let world = World::with_bucket().await;
     for name in PARSED {
         for value in [
@@ -552,9 +554,10 @@ async fn no_header_value_makes_it_fail() {
     world.stop().await;
 }
 
-/// It is kept in memory before anything is decided, so strangers could fill that.
+/// The document is buffered before authorization, so anonymous callers could otherwise exhaust
+/// memory.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_document_needs_a_signature() {
+async fn long_document_requires_a_signature() {
     let world = World::with_bucket().await;
     let long = format!("<Delete>{}</Delete>", " ".repeat(100_000));
     let post = || {

@@ -32,9 +32,9 @@ async fn settings_are_read_as_any_editor_saves_them() {
     world.stop().await;
 }
 
-/// The refusal names the line and the cause, and nothing changes.
+/// The error names the line and the cause, and nothing changes.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_that_cannot_be_meant_is_refused_with_its_line() {
+async fn invalid_body_is_rejected_with_its_line_number() {
     let world = World::with_bucket().await;
     let rule = |days: &str| {
         format!(
@@ -70,7 +70,8 @@ async fn a_body_that_cannot_be_meant_is_refused_with_its_line() {
     world.stop().await;
 }
 
-/// Python's ElementTree names the namespace in every tag, and writes rare characters as numbers.
+/// Python's ElementTree puts a namespace prefix on every tag, and writes rare characters as numeric
+/// references.
 #[tokio::test(flavor = "multi_thread")]
 async fn xml_of_any_library_deletes_what_it_names() {
     let world = World::with_bucket().await;

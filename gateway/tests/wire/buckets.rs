@@ -6,12 +6,12 @@ use minikv::s3::service::S3Options;
 use crate::world::{Call, Payload, World};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_is_made_found_and_deleted() {
+async fn bucket_is_created_found_and_deleted() {
     let world = World::start().await;
     assert_eq!(
         world.head("/probe-bsign-abc").send().await.status,
         404,
-        "what mc alias set asks first"
+        "the first request of mc alias set"
     );
     let made = world.put("/my-bucket").send().await;
     assert_eq!((made.status, made.header("location")), (200, "/my-bucket"));
@@ -39,9 +39,10 @@ fn tagged(tags: &str) -> String {
     format!("<CreateBucketConfiguration><Tags>{tags}</Tags></CreateBucketConfiguration>")
 }
 
-/// Programs create their bucket at each start. It must have what they ask for, or they would rely on what is not there.
+/// Programs create their bucket at every start. It must have the requested settings, or they would
+/// rely on features that it lacks.
 #[tokio::test(flavor = "multi_thread")]
-async fn ones_own_bucket_can_be_made_again() {
+async fn owner_can_create_a_bucket_again() {
     const LOCK: &str = "x-amz-bucket-object-lock-enabled";
     const OWNERSHIP: &str = "x-amz-object-ownership";
     let world = World::with_bucket().await;
@@ -74,7 +75,7 @@ async fn ones_own_bucket_can_be_made_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_is_made_with_its_tags() {
+async fn bucket_is_created_with_its_tags() {
     let world = World::start().await;
     let team = "<Tag><Key>team</Key><Value>x &amp; y</Value></Tag>";
     let wrong = "<Tag><Key>team</Key><Value>x</Value></Tag>";
@@ -110,7 +111,7 @@ async fn a_bucket_is_made_with_its_tags() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_and_reserved_names_are_refused() {
+async fn invalid_and_reserved_names_are_rejected() {
     let world = World::start().await;
     for name in [
         "ab",
@@ -150,7 +151,7 @@ fn location(region: &str) -> String {
     )
 }
 
-/// Applications come with the region of the store that they used before: in headers, URLs, and chunks.
+/// Applications keep the region of their previous store, in headers, URLs and chunks.
 #[tokio::test(flavor = "multi_thread")]
 async fn any_region_is_accepted_when_none_is_set() {
     let world = World::with_bucket().await;
@@ -168,7 +169,7 @@ async fn any_region_is_accepted_when_none_is_set() {
     }
     let head = world.head("/bucket").region("auto").send().await;
     assert_eq!(head.header("x-amz-bucket-region"), "us-east-1");
-    // Clients of another region than us-east-1 must name theirs; others may name any.
+    // Clients outside us-east-1 must name their region. Others may name any.
     for (name, signed, named) in [
         ("/here", "us-east-1", "us-east-1"),
         ("/there", "eu-west-1", "eu-west-1"),
@@ -200,7 +201,7 @@ async fn any_region_is_accepted_when_none_is_set() {
     world.stop().await;
 }
 
-/// A client of another region learns the right one.
+/// A client that uses another region is told the correct one.
 #[tokio::test(flavor = "multi_thread")]
 async fn with_a_region_set_only_that_one_is_accepted() {
     let world = World::set_up(Some("eu-central-1"), S3Options::default()).await;
@@ -244,7 +245,7 @@ async fn with_a_region_set_only_that_one_is_accepted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_with_a_version_in_it_is_not_deleted() {
+async fn bucket_that_contains_a_version_is_not_deleted() {
     let world = World::with_bucket().await;
     let refuses = async || {
         let refused = world.delete("/bucket").send().await;
@@ -269,9 +270,10 @@ async fn a_bucket_with_a_version_in_it_is_not_deleted() {
     world.stop().await;
 }
 
-/// Clients do not show open uploads: a bucket that looks empty can be deleted. Parts that are on their way find no bucket.
+/// Clients do not show open uploads, so a bucket that looks empty can be deleted. In-flight parts
+/// then find no bucket.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_goes_with_its_open_uploads() {
+async fn deleting_a_bucket_removes_its_open_uploads() {
     let world = World::with_bucket().await;
     let upload = world.post("/bucket/b?uploads").send().await.one("UploadId");
     let part = |number: u32| format!("/bucket/b?partNumber={number}&uploadId={upload}");
@@ -289,7 +291,7 @@ async fn a_bucket_goes_with_its_open_uploads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn buckets_are_listed_by_name_and_in_pages() {
+async fn buckets_are_listed_sorted_and_in_pages() {
     let world = World::start().await;
     for name in ["ccc", "aaa", "bbb", "abc"] {
         world.put(&format!("/{name}")).send().await;
@@ -327,7 +329,7 @@ async fn buckets_are_listed_by_name_and_in_pages() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_can_be_named_in_the_host() {
+async fn bucket_can_be_named_in_the_host() {
     let world = World::with_bucket().await;
     for host in ["bucket.localhost:9000", "bucket.s3.test"] {
         assert_eq!(
@@ -355,7 +357,7 @@ async fn a_bucket_can_be_named_in_the_host() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_expected_owner_must_be_the_owner() {
+async fn expected_owner_must_match_the_owner() {
     let world = World::with_bucket().await;
     world.store("/bucket/a", "x").await;
     let mine = world

@@ -4,7 +4,7 @@ use crate::world::{Payload, World, checksum, md5_base64, noise};
 use minikv::object::checksum::Algorithm;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_true_checksum_is_stored_and_given_back() {
+async fn correct_checksum_is_stored_and_returned() {
     let world = World::with_bucket().await;
     for size in [0, 11, 300_000] {
         let body = noise(size);
@@ -72,7 +72,7 @@ async fn a_true_checksum_is_stored_and_given_back() {
 
 /// Listings, attributes, copies and parts show the checksum of every algorithm.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_checksum_is_shown_wherever_s3_shows_one() {
+async fn checksum_is_shown_wherever_s3_shows_one() {
     let world = World::with_bucket().await;
     let body = noise(1_000);
     world.store("/bucket/source", body.clone()).await;
@@ -131,7 +131,7 @@ async fn without_a_checksum_crc64nvme_is_kept() {
 
 /// A body with a wrong checksum stores nothing, small or large, in header or trailer.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_false_checksum_stores_nothing() {
+async fn wrong_checksum_stores_nothing() {
     let world = World::with_bucket().await;
     for size in [11, 300_000] {
         let (body, other) = (noise(size), noise(size + 1));
@@ -195,7 +195,7 @@ async fn a_false_checksum_stores_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_that_was_signed_is_the_body_that_is_stored() {
+async fn body_must_match_its_signed_hash() {
     let world = World::with_bucket().await;
     for size in [11, 300_000] {
         let (request, _) = world.put("/bucket/key").body(noise(size)).build();
@@ -212,7 +212,7 @@ async fn a_body_that_was_signed_is_the_body_that_is_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn claims_that_cannot_be_read_are_refused() {
+async fn unparsable_checksum_headers_are_rejected() {
     let world = World::with_bucket().await;
     for (name, value, code) in [
         ("content-md5", "nonsense", "InvalidDigest"),
@@ -242,7 +242,7 @@ async fn claims_that_cannot_be_read_are_refused() {
 
 /// SDKs put the checksum of an empty body into the URL of a presigned upload. S3 ignores it.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_checksum_in_a_presigned_url_is_not_that_of_the_body() {
+async fn checksum_in_a_presigned_url_is_ignored() {
     let world = World::with_bucket().await;
     let uri = "/bucket/key?x-amz-checksum-crc32=AAAAAA%3D%3D&x-amz-sdk-checksum-algorithm=CRC32&x-id=PutObject";
     let put = world

@@ -106,7 +106,7 @@ impl<'a> Call<'a> {
         self
     }
 
-    /// Signs with another key than root's.
+    /// Signs with a key other than root's.
     pub fn by(mut self, keys: (&'static str, &'static str)) -> Self {
         self.keys = keys;
         self
@@ -153,7 +153,7 @@ impl<'a> Call<'a> {
                 .entry("content-encoding")
                 .or_insert(HeaderValue::from_static("aws-chunked"));
         }
-        // A value that is no text cannot be signed, only sent.
+        // A non-text value can be sent but not signed.
         let is_text = |value: &HeaderValue| std::str::from_utf8(value.as_bytes()).is_ok();
         for (name, value) in std::mem::take(&mut self.headers).iter() {
             if is_text(value) {
@@ -175,7 +175,7 @@ impl<'a> Call<'a> {
                 sign(headers, UNSIGNED_PAYLOAD);
             }
             Payload::Presigned(expires) => {
-                // Of a browser's headers only the host is signed.
+                // Of the headers that a browser sends, only the host is signed.
                 let mut signed = HeaderMap::new();
                 for (name, value) in headers.iter().filter(|(name, _)| {
                     name.as_str() == "host" || name.as_str().starts_with("x-amz-")
@@ -287,7 +287,7 @@ pub async fn send(world: &World, request: Request<()>, body: Vec<Bytes>) -> Repl
     for name in ["x-amz-request-id", "x-amz-id-2"] {
         assert!(
             parts.headers.contains_key(name),
-            "{name} is on every answer"
+            "{name} is on every response"
         );
     }
     Reply {

@@ -84,9 +84,9 @@ async fn reads_with(world: &World, uri: &str, body: &Bytes, kind: Kind) {
     outside.send().await.refused(416, "InvalidRange");
 }
 
-/// Sizes around the borders of blocks and of inline objects.
+/// Sizes around the block size and the inline limit.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_compressed_is_read_as_it_was_written() {
+async fn compressed_objects_round_trip() {
     let world = World::with_bucket().await;
     for codec in CODECS {
         set(&world, "bucket", Some(codec)).await;
@@ -111,9 +111,9 @@ async fn what_was_compressed_is_read_as_it_was_written() {
     world.stop().await;
 }
 
-/// Incompressible data takes not a byte more.
+/// Incompressible data takes no extra space.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_compressed_is_stored_as_it_is() {
+async fn incompressible_data_is_stored_unchanged() {
     let world = World::with_bucket().await;
     for codec in CODECS {
         set(&world, "bucket", Some(codec)).await;
@@ -137,7 +137,7 @@ async fn what_cannot_be_compressed_is_stored_as_it_is() {
 
 /// Checksums cover the plain bytes, with or without a declared length. A wrong one stores nothing.
 #[tokio::test(flavor = "multi_thread")]
-async fn checksums_of_compressed_objects_are_those_of_the_plain_bytes() {
+async fn checksums_of_compressed_objects_cover_the_plain_bytes() {
     let world = World::with_bucket().await;
     set(&world, "bucket", Some(Codec::Zstd)).await;
     let algorithm = minikv::object::checksum::Algorithm::Crc32;
@@ -239,7 +239,8 @@ async fn parts_may_each_be_compressed_or_not() {
     world.stop().await;
 }
 
-/// The setting is for writes: old objects stay readable, and copies follow the current setting.
+/// The setting applies only to writes: old objects stay readable, and copies follow the current
+/// setting.
 #[tokio::test(flavor = "multi_thread")]
 async fn switching_compression_leaves_old_objects_readable() {
     let world = World::with_bucket().await;
@@ -292,7 +293,7 @@ async fn compressed_objects_may_be_encrypted() {
                 let put = writing(world.put("/bucket/key"), kind).pieces(body.clone(), 77_777);
                 let put = put.send().await;
                 assert_eq!(put.status, 200, "{}", put.text());
-                // With keys of KMS or a customer an ETag is no MD5, as on AWS.
+                // With a KMS or customer key, the ETag is not an MD5, as on AWS.
                 if kind == Kind::S3 {
                     assert_eq!(put.header("etag"), format!("\"{}\"", md5_hex(&body)));
                 }
@@ -344,9 +345,9 @@ async fn versions_of_a_key_may_each_be_compressed_or_not() {
     world.stop().await;
 }
 
-/// A flipped bit on the disk ends the answer before the damaged block.
+/// A flipped bit on disk ends the response before the damaged block.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_block_on_disk_breaks_the_answer() {
+async fn damaged_block_on_disk_aborts_the_response() {
     if crate::process::five_nodes::skips("damages the only copy") {
         return;
     }
@@ -356,7 +357,8 @@ async fn a_damaged_block_on_disk_breaks_the_answer() {
     stored(&world, "/bucket/key", &body).await;
     let whole = text(200_000).slice(100_000..);
     stored(&world, "/bucket/whole", &whole).await;
-    // LZ4 stores text as it is at its first occurrence, so the first line of the object is on the disk in plain.
+    // LZ4 stores the first occurrence of a text literally, so the object's first line is on disk
+    // uncompressed.
     flip(&world.data_dir().join("log"), &body[..24]);
     let got = world.get("/bucket/key").send().await;
     assert!(
@@ -400,5 +402,5 @@ fn flip(dir: &std::path::Path, needle: &[u8]) {
             return;
         }
     }
-    panic!("nothing on the disk begins as the object does");
+    panic!("the start of the object was not found on disk");
 }

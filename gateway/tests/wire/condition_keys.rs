@@ -28,7 +28,7 @@ const WRITES: &[&str] = &[
 const SETS_ACL: &[&str] = &["CreateBucket", "PutBucketAcl", "PutObjectAcl"];
 const LISTS: &[&str] = &["ListObjects", "ListObjectsV2", "ListObjectVersions"];
 const SETS_BUCKET_TAGS: &[&str] = &["CreateBucket", "PutBucketTagging"];
-/// They name a version, of an object with the tag `old=1`.
+/// Operations that name a version of an object with the tag `old=1`.
 const ON_VERSION: &[&str] = &[
     "GetObject",
     "HeadObject",
@@ -83,7 +83,7 @@ fn header(key: &'static str, value: &str, operations: &[&[&'static str]]) -> Cas
     case(key, value, &[(&key[3..], value)], operations)
 }
 
-/// `until`: in five and a half days.
+/// `until`: the date five and a half days from now.
 fn cases(version: &str, until: &str) -> Vec<Case> {
     let lock = [
         ("x-amz-object-lock-mode", "GOVERNANCE"),
@@ -179,7 +179,7 @@ fn cases(version: &str, until: &str) -> Vec<Case> {
 
 const CUSTOMER: &str = "s3:x-amz-server-side-encryption-customer-algorithm";
 
-/// They depend on the clock, the connection or a session, and not on the operation.
+/// Keys that depend on the clock, the connection or a session, and not on the operation.
 const OF_CONNECTION: [&str; 6] = [
     "aws:CurrentTime",
     "aws:EpochTime",
@@ -483,7 +483,7 @@ async fn white_space_around_a_header_does_not_avoid_a_deny() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn creating_a_usable_bucket_of_the_own_tenant_again_succeeds() {
+async fn recreating_a_usable_bucket_in_the_same_tenant_succeeds() {
     let world = World::with_bucket().await;
     deny(&world, "s3:DeleteBucket", json!({}));
     assert_eq!(world.put("/bucket").by(ALICE).send().await.status, 200);

@@ -4,7 +4,7 @@ use crate::world::{World, checksum, md5_hex, noise};
 use minikv::object::checksum::Algorithm;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_is_the_same_object_under_another_name() {
+async fn copy_is_the_same_object_under_another_name() {
     let world = World::with_bucket().await;
     world.put("/other").send().await;
     for size in [0, 5, 200_000, 9 << 20] {
@@ -48,7 +48,7 @@ async fn a_copy_is_the_same_object_under_another_name() {
 
 /// rclone sets modification times like this.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_onto_itself_replaces_the_metadata() {
+async fn copy_onto_itself_replaces_the_metadata() {
     let world = World::with_bucket().await;
     for size in [5, 5 << 20] {
         let body = noise(size);
@@ -89,9 +89,10 @@ async fn a_copy_onto_itself_replaces_the_metadata() {
     world.stop().await;
 }
 
-/// As in S3, a copy has the class that its request names, and another class is a change.
+/// As in S3, a copy has the storage class that its request specifies, and a different class counts
+/// as a change.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_has_labels_of_its_own() {
+async fn copy_has_its_own_storage_class() {
     const CLASS: &str = "x-amz-storage-class";
     let world = World::with_bucket().await;
     let put = world.put("/bucket/key").with(CLASS, "STANDARD_IA");
@@ -117,7 +118,7 @@ async fn a_copy_has_labels_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_may_ask_for_another_checksum() {
+async fn copy_can_request_another_checksum() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "hello").await;
     let copy = world
@@ -133,7 +134,7 @@ async fn a_copy_may_ask_for_another_checksum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_may_depend_on_its_source_and_on_its_target() {
+async fn copy_can_be_conditional_on_its_source_and_target() {
     let world = World::with_bucket().await;
     let etag = world
         .store("/bucket/key", "hello")
@@ -174,7 +175,7 @@ async fn a_copy_may_depend_on_its_source_and_on_its_target() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_is_not_there_is_named() {
+async fn missing_source_is_reported() {
     let world = World::with_bucket().await;
     let copy = |source: &str| {
         world
@@ -199,9 +200,9 @@ async fn a_source_that_is_not_there_is_named() {
     world.stop().await;
 }
 
-/// The bucket with the short name, of `minikv put KEY`, is a source like any other.
+/// The bucket `kv`, which `minikv put KEY` uses, is a valid source despite its short name.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_bucket_of_bare_keys_can_be_copied_from() {
+async fn default_bucket_can_be_a_copy_source() {
     let world = World::with_bucket().await;
     assert_eq!(world.put("/kv").send().await.status, 200);
     world.store("/kv/hello", "hi").await;
@@ -215,7 +216,7 @@ async fn the_bucket_of_bare_keys_can_be_copied_from() {
     world.stop().await;
 }
 
-/// With the mark, replication would skip the copy as a replica.
+/// With the tag, replication would treat the copy as a replica and skip it.
 #[tokio::test(flavor = "multi_thread")]
 async fn copy_does_not_inherit_the_replica_tag() {
     let world = World::with_bucket().await;

@@ -28,7 +28,7 @@ async fn with_rules() -> World {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_browser_hears_what_the_rules_allow() {
+async fn preflight_reports_what_the_rules_allow() {
     let world = with_rules().await;
     let yes = ask(&world, "/bucket/key", "https://a.app.test", "PUT")
         .with("access-control-request-headers", "X-Amz-Date, content-type")
@@ -80,9 +80,9 @@ async fn a_browser_hears_what_the_rules_allow() {
     world.stop().await;
 }
 
-/// Errors have the headers, too: the page could not read them otherwise.
+/// Errors also have the headers, because otherwise the page could not read them.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_answer_to_a_page_says_that_it_may_read_it() {
+async fn every_response_to_an_allowed_origin_has_cors_headers() {
     let world = with_rules().await;
     let origin = "https://a.app.test";
     let put = world
@@ -111,7 +111,8 @@ async fn every_answer_to_a_page_says_that_it_may_read_it() {
         .await;
     denied.refused(403, "AccessDenied");
     assert_eq!(denied.header("access-control-allow-origin"), origin);
-    // No rule allows it: the request is executed, and the browser hides the answer from the page.
+    // No rule allows this. The request is executed, and the browser hides the response from the
+    // page.
     let deleted = world
         .delete("/bucket/key")
         .with("origin", origin)
@@ -130,7 +131,7 @@ async fn every_answer_to_a_page_says_that_it_may_read_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rules_are_kept_replaced_and_taken_away() {
+async fn rules_are_stored_replaced_and_deleted() {
     let world = with_rules().await;
     let rules = world.get("/bucket?cors").send().await;
     assert_eq!(rules.all("AllowedOrigin"), ["https://*.app.test", "*"]);
@@ -188,7 +189,7 @@ async fn rules_are_kept_replaced_and_taken_away() {
 
 /// `cors-origins = ["*"]`: pages may use every bucket that has no rules of its own, as with MinIO.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operator_opens_the_server_to_pages() {
+async fn server_wide_setting_allows_all_origins() {
     let options = S3Options {
         cors_origins: vec!["*".to_owned()],
         ..S3Options::default()
@@ -232,7 +233,7 @@ async fn an_operator_opens_the_server_to_pages() {
         let reply = world.get(uri).with("origin", origin).send().await;
         assert_eq!(reply.header("access-control-allow-origin"), "*", "{uri}");
     }
-    // Rules of its own replace it.
+    // A bucket's own rules replace the setting.
     let put = world.put("/bucket?cors").body(RULES).send().await;
     assert_eq!(put.status, 200);
     let refused = ask(&world, "/bucket/key", origin, "PUT").send().await;
@@ -240,9 +241,9 @@ async fn an_operator_opens_the_server_to_pages() {
     world.stop().await;
 }
 
-/// Pages elsewhere learn nothing.
+/// Other origins learn nothing.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operator_opens_the_server_to_some_pages_only() {
+async fn server_wide_setting_allows_only_listed_origins() {
     let options = S3Options {
         cors_origins: vec![
             "https://App.test/".to_owned(),

@@ -5,7 +5,7 @@ use crate::world::{World, noise};
 
 /// An SSE-C object cannot be read without its key, or with another one.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_customers_object_needs_the_customers_key() {
+async fn sse_c_object_requires_its_key() {
     let world = World::with_bucket().await;
     let body = noise(100_000);
     let (right, wrong) = (Kind::Customer(1), Kind::Customer(2));
@@ -22,7 +22,7 @@ async fn a_customers_object_needs_the_customers_key() {
     assert_eq!(
         world.get("/bucket/key?acl").send().await.status,
         200,
-        "who owns it is no secret"
+        "its owner is not secret"
     );
     assert_eq!(
         reading(world.head("/bucket/key"), wrong)
@@ -53,7 +53,7 @@ async fn a_customers_object_needs_the_customers_key() {
 
 /// A client's key must not be sent in plain text.
 #[tokio::test(flavor = "multi_thread")]
-async fn customers_keys_are_refused_without_tls() {
+async fn customer_keys_are_rejected_without_tls() {
     let world = World::start_with(false).await;
     assert_eq!(world.put("/bucket").send().await.status, 200);
     let put = reading(world.put("/bucket/key"), Kind::Customer(1)).body("x");
@@ -66,7 +66,7 @@ async fn customers_keys_are_refused_without_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_must_have_the_key_of_its_upload() {
+async fn part_must_use_the_key_of_its_upload() {
     let world = World::with_bucket().await;
     let open = |kind| writing(world.post("/bucket/key?uploads"), kind);
     let upload = open(Kind::Customer(1)).send().await.one("UploadId");

@@ -1,7 +1,9 @@
-//! Every XML answer, as it goes over the wire: S3's element order, its namespace, its way to write dates and ETags.
+//! Every XML response as sent on the wire: S3's element order, namespace, and date and ETag
+//! formats.
 //!
-//! The bodies are in `snapshots/`, an element a line, with what differs from run to run (ids, dates, tokens) named in
-//! braces. A client that reads XML by position, or that looks for an element that "is always there", reads these.
+//! The bodies are in `snapshots/`, one element per line, with placeholders in braces for values
+//! that differ between runs (IDs, dates, tokens). Clients that read XML by position, or that expect
+//! an element to always be present, depend on these details.
 
 use http::Method;
 
@@ -25,7 +27,7 @@ const PASSING: [(&str, &str); 14] = [
     ("ID", "{owner}"),
 ];
 
-/// A document with an element on each line, without what differs in each run.
+/// Formats a document with one element per line, and replaces the values that differ between runs.
 fn settled(body: &str) -> String {
     let mut text = String::new();
     let mut last = "";

@@ -1,4 +1,5 @@
-//! Headers, parameters and fields without a value: what says nothing is not there, what needs a value is refused.
+//! Headers, parameters and fields with an empty value are treated as absent, or rejected if they
+//! require a value.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use minikv::s3::inputs::{Empty, HEADERS, PARAMETERS};
 
 use crate::world::*;
 
-/// The headers of an object, without those that differ from answer to answer.
+/// An object's headers, without those that differ between responses.
 async fn shown(world: &World, uri: &str) -> BTreeMap<String, Vec<u8>> {
     let head = world.head(uri).send().await;
     assert_eq!(head.status, 200, "{uri}");
@@ -20,7 +21,7 @@ async fn shown(world: &World, uri: &str) -> BTreeMap<String, Vec<u8>> {
 
 /// Every header of S3, sent with an upload.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_header_is_none_or_refused_by_name() {
+async fn empty_header_is_ignored_or_named_in_the_error() {
     let world = World::with_bucket().await;
     world.store("/bucket/plain", "x").await;
     let plain = shown(&world, "/bucket/plain").await;
@@ -43,7 +44,7 @@ async fn an_empty_header_is_none_or_refused_by_name() {
                 reply.refused(400, "InvalidArgument");
                 assert_eq!(reply.one("ArgumentName"), name);
             }
-            // A digest that is none.
+            // An empty value is an invalid digest.
             Empty::Value => {
                 assert_eq!(reply.status, 400, "{name}: {}", reply.text());
             }
@@ -53,9 +54,10 @@ async fn an_empty_header_is_none_or_refused_by_name() {
     world.stop().await;
 }
 
-/// Every parameter of S3: in lists those that only shape the answer, on an object those that choose what is meant.
+/// Every S3 parameter. Those that only shape the response are tested on listings, and those that
+/// select the target on an object.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_parameter_is_none_or_refused_by_name() {
+async fn empty_parameter_is_ignored_or_named_in_the_error() {
     let world = World::with_bucket().await;
     world.store("/bucket/a/b", "x").await;
     for (name, empty) in PARAMETERS {
@@ -89,7 +91,7 @@ async fn an_empty_parameter_is_none_or_refused_by_name() {
 
 /// Clients without a session send an empty token: in a header, signed or not, and in a URL.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_session_token_is_none() {
+async fn empty_session_token_is_ignored() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     let get = || world.get("/bucket/key");
@@ -113,9 +115,9 @@ async fn an_empty_session_token_is_none() {
     world.stop().await;
 }
 
-/// Proxies send an empty `Authorization` header beside a presigned URL.
+/// Proxies send an empty `Authorization` header along with a presigned URL.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_authorization_leaves_it_to_the_url() {
+async fn empty_authorization_header_defers_to_the_url() {
     let world = World::with_bucket().await;
     world.store("/bucket/key", "x").await;
     let url = world.get("/bucket/key").payload(Payload::Presigned(60));

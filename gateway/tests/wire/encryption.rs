@@ -15,13 +15,13 @@ use crate::world::{Call, Reply, World, md5_base64, md5_hex, noise};
 
 const MIN: usize = 5 << 20;
 
-/// How a request asks for encryption.
+/// The encryption that a request specifies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     Plain,
     S3,
     Kms(&'static str),
-    /// A client's key of 32 such bytes.
+    /// A client's key that consists of this byte repeated 32 times.
     Customer(u8),
 }
 
@@ -82,7 +82,7 @@ pub fn copying<'a>(call: Call<'a>, source: &str, kind: Kind) -> Call<'a> {
     )
 }
 
-/// Asserts that an answer names the encryption.
+/// Asserts that a response reports the encryption.
 #[track_caller]
 fn names(reply: &Reply, kind: Kind) {
     let shown = (
@@ -130,9 +130,10 @@ async fn range(world: &World, uri: &str, kind: Kind, range: &str) -> Reply {
         .await
 }
 
-/// Every kind; sizes around the borders of pieces and of inline objects; ranges; sizes in listings.
+/// Covers every kind, sizes around the piece size and the inline limit, ranges, and sizes in
+/// listings.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_encrypted_is_read_as_it_was_written() {
+async fn encrypted_objects_round_trip() {
     let world = World::with_bucket().await;
     for kind in KINDS {
         for len in [
@@ -178,7 +179,7 @@ async fn what_was_encrypted_is_read_as_it_was_written() {
 
 /// Also without a declared length, and in signed chunks with a trailer.
 #[tokio::test(flavor = "multi_thread")]
-async fn checksums_are_those_of_the_plain_bytes() {
+async fn checksums_cover_the_plain_bytes() {
     let world = World::with_bucket().await;
     let body = noise(2_000_003);
     let algorithm = minikv::object::checksum::Algorithm::Crc32;
@@ -207,7 +208,8 @@ async fn checksums_are_those_of_the_plain_bytes() {
     world.stop().await;
 }
 
-/// Asserts that no file under a directory has any of these bytes. Returns the number of files.
+/// Asserts that no file under a directory contains any of these byte strings. Returns the number of
+/// bytes read.
 fn nowhere(dir: &Path, wanted: &[(&str, &[u8])]) -> usize {
     let mut read = 0;
     for entry in std::fs::read_dir(dir).unwrap() {
@@ -220,7 +222,7 @@ fn nowhere(dir: &Path, wanted: &[(&str, &[u8])]) -> usize {
         read += bytes.len();
         for (what, wanted) in wanted {
             let found = memchr(&bytes, wanted);
-            assert!(!found, "{what} lies in {}", entry.path().display());
+            assert!(!found, "{what} was found in {}", entry.path().display());
         }
     }
     read
@@ -236,7 +238,7 @@ fn memchr(hay: &[u8], needle: &[u8]) -> bool {
 
 /// Neither an object's bytes nor a client's key can be read from a stolen disk.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_lies_on_disk_is_ciphertext() {
+async fn data_on_disk_is_ciphertext() {
     if crate::process::five_nodes::skips("reads the data directory") {
         return;
     }
@@ -327,7 +329,7 @@ async fn copies_between_all_kinds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn headers_of_encryption_are_obeyed_or_refused() {
+async fn encryption_headers_are_applied_or_rejected() {
     let world = World::with_bucket().await;
     let put = || world.put("/bucket/key").body("x");
     let context = BASE64.encode("{\"a\": \"b\"}");
@@ -430,7 +432,7 @@ async fn default_encryption(world: &World, inner: &str) -> Reply {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_buckets_default_encrypts_what_says_nothing() {
+async fn bucket_default_applies_to_requests_without_encryption_headers() {
     let world = World::with_bucket().await;
     let none = world.get("/bucket?encryption").send().await;
     none.refused(404, "ServerSideEncryptionConfigurationNotFoundError");
@@ -504,9 +506,10 @@ async fn a_buckets_default_encrypts_what_says_nothing() {
     world.stop().await;
 }
 
-/// Parts of every kind, one of them uploaded twice; ranges across their borders; sizes in all answers.
+/// Covers parts of every kind (one uploaded twice), ranges across part boundaries, and sizes in all
+/// responses.
 #[tokio::test(flavor = "multi_thread")]
-async fn parts_are_encrypted_each_with_a_key_of_its_own() {
+async fn each_part_is_encrypted_with_its_own_key() {
     let world = World::with_bucket().await;
     for kind in [Kind::S3, Kind::Kms("payroll"), Kind::Customer(1)] {
         let bodies = [noise(MIN), noise(MIN + 70_001), noise(65_537)];
@@ -600,7 +603,7 @@ async fn parts_are_encrypted_each_with_a_key_of_its_own() {
 
 /// `x-amz-if-match-size` is about the size that clients see.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delete_by_size_goes_by_the_plain_size() {
+async fn delete_by_size_uses_the_plain_size() {
     let world = World::with_bucket().await;
     for kind in KINDS {
         store(&world, "/bucket/key", &noise(1_000), kind).await;

@@ -82,7 +82,7 @@ pub(super) fn tenant(
         // Do not reveal whether the tenant exists.
         _ if !by.all_tenants => Err(only_own_tenant()),
         _ => Err(ChangeError::NotFound(format!(
-            "tenant {} does not exist; list tenants with minikv tenant ls, or create it with minikv tenant create",
+            "there is no tenant {}; list tenants with minikv tenant ls, or create it with minikv tenant create",
             name.unwrap_or_default()
         ))),
     })
@@ -112,10 +112,10 @@ pub(super) fn managed_user(
         let (name, of) = (who.name, &tenant.name);
         let words = match who.tenant {
             None if by.all_tenants => format!(
-                "user {name} does not exist in tenant {of}; list the users of all tenants with minikv user ls, or select another tenant with --tenant NAME"
+                "there is no user {name} in tenant {of}; list the users of all tenants with minikv user ls, or select another tenant with --tenant NAME"
             ),
             _ => format!(
-                "user {name} does not exist in tenant {of}; list users with minikv user ls --tenant {of}"
+                "there is no user {name} in tenant {of}; list users with minikv user ls --tenant {of}"
             ),
         };
         return Ok(Err(ChangeError::NotFound(words)));
@@ -139,7 +139,7 @@ pub(super) fn managed_key(
     access_key: &str,
 ) -> Result<Result<rows::Key, ChangeError>, EngineError> {
     let none = || {
-        let words = format!("access key {access_key} does not exist; list keys with minikv access-key ls");
+        let words = format!("there is no access key {access_key}; list keys with minikv access-key ls");
         Ok(Err(ChangeError::NotFound(words)))
     };
     let Some(key) = rows::key_of(view, access_key)? else {
@@ -231,6 +231,6 @@ pub(super) fn bad_name((what, least): (&str, usize), name: &str) -> ChangeError 
 
 pub(super) fn no_policy(name: &str) -> ChangeError {
     ChangeError::NotFound(format!(
-        "policy {name} does not exist; list policies with minikv policy ls, or create it with minikv policy put {name} FILE"
+        "there is no policy {name}; list policies with minikv policy ls, or create it with minikv policy put {name} FILE"
     ))
 }

@@ -203,7 +203,7 @@ impl Identities {
                     .iter()
                     .any(|(of, user, _)| by.reaches(*of) && user == name)
             {
-                let words = format!("user {name} does not exist; list users with minikv user ls");
+                let words = format!("there is no user {name}; list users with minikv user ls");
                 return Ok(Err(ChangeError::NotFound(words)));
             }
             // The rows of a deleted user's keys may still exist.
