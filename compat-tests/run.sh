@@ -114,7 +114,7 @@ PY
     "$bin" dev-cluster "$1" --dir "$store" --base-port "$base" --restart >"$scratch/server.log" 2>&1 &
   server=$!
   for _ in $(seq 900); do
-    if grep -q "nodes serve" "$scratch/server.log"; then
+    if grep -q "nodes are serving" "$scratch/server.log"; then
       "$bin" cluster upgrade --data-dir "$store/node-0" >/dev/null # users, policies and quotas need it
       return
     fi

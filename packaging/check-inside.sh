@@ -25,7 +25,7 @@ for _ in $(seq 50); do systemctl is-active -q minikv && user health >/dev/null 2
 say "a killed server is started again, with everything in it"
 systemctl reload minikv
 systemctl is-active -q minikv
-journalctl -u minikv -o cat | grep -q 'read the settings again'
+journalctl -u minikv -o cat | grep -q 'reloaded the settings'
 say "reload is taken"
 
 sed -i 's/^#s3-addr = .*/s3-addr = "127.0.0.1:9100"/' /etc/minikv/minikv.toml

@@ -128,7 +128,7 @@ key_of_user=$key
 check "the access key is good" as_user key-secret-1 ls "u/$BUCKET"
 check "admin accesskey edit" $mc admin accesskey edit m "$key" --secret-key key-secret-2 --policy "$WORK/policy.json"
 check "the edited access key may do less than its user" refused "Access Denied" as_user key-secret-2 ls "u/$BUCKET"
-check "admin accesskey create --name is refused" refused "keeps no name" $mc admin accesskey create m "$user" --name laptop
+check "admin accesskey create --name is refused" refused "does not store a name" $mc admin accesskey create m "$user" --name laptop
 check "admin accesskey disable" $mc admin accesskey disable m "$key"
 check "admin accesskey info shows that it is disabled" bash -c "$mc admin accesskey info m $key | grep -q disabled"
 check "admin accesskey enable" $mc admin accesskey enable m "$key"

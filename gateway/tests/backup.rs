@@ -223,7 +223,7 @@ fn backups_can_be_stored_in_a_bucket_of_another_store() {
     let home = tempfile::tempdir().unwrap();
     assert_eq!(there(home.path(), &["restore"]), "");
     assert!(Store::start_in(home).has("demo/a", &value(1, 3 << 20)));
-    assert!(there(other.dir(), &["backup"]).contains("lies in the store"));
+    assert!(there(other.dir(), &["backup"]).contains("is inside the store"));
 }
 
 #[test]

@@ -51,14 +51,14 @@ fn export_works_from_a_running_and_from_a_killed_server() {
     ok(dir, &["put", "photos/a", "file"]);
     let said = ok(dir, &["export", "photos", "running"]);
     assert!(
-        said.contains("1 written") && said.contains("3 there already"),
+        said.contains("1 written") && said.contains("3 already present"),
         "{said}"
     );
     assert_eq!(exported("running")[0], "new");
 
     let stopped = ["export", "photos/a", "stopped", "--stopped"];
     let (code, says) = fails(dir, &stopped);
-    assert!(code == 5 && says.contains("leave out --stopped"), "{says}");
+    assert!(code == 5 && says.contains("omit --stopped"), "{says}");
     server.signal("KILL");
     server.end();
     let before = changes(&dir.join("minikv-data"));

@@ -48,7 +48,7 @@ fn messages_lead_the_user_from_damage_to_a_working_store() {
     let (code, says) = fails(dir, &["recover", "--group", group]);
     assert_eq!(code, 5, "{says}");
     assert!(
-        says.contains("is served by a running minikv (process "),
+        says.contains("is in use by a running minikv server (process "),
         "{says}"
     );
     assert_eq!(server.stop().0, Some(0));
@@ -67,11 +67,11 @@ fn messages_lead_the_user_from_damage_to_a_working_store() {
 
     let shown = ok(dir, &["recover", "--group", group, "--accept-loss"]);
     assert!(
-        shown.contains("can serve again, in incarnation 2"),
+        shown.contains("can serve requests again (incarnation 2)"),
         "{shown}"
     );
     let shown = ok(dir, &["recover", "--group", group, "--accept-loss"]);
-    assert!(shown.contains("nothing to give up"), "{shown}");
+    assert!(shown.contains("nothing to recover"), "{shown}");
 
     let _server = Server::start(dir, &[]);
     assert!(ok(dir, &["status"]).contains(", ready"));
@@ -90,14 +90,14 @@ fn recover_reports_a_missing_store_or_group() {
     let dir = home.path();
     let (code, says) = fails(dir, &["recover", "--group", "1"]);
     assert_eq!(code, 3);
-    assert!(says.contains("is no minikv data directory"), "{says}");
+    assert!(says.contains("is not a minikv data directory"), "{says}");
     assert!(!dir.join("minikv-data").exists(), "it created a data directory");
     Server::start(dir, &[]).stop();
     let (code, says) = fails(dir, &["recover", "--group", "9"]);
     assert_eq!(code, 3);
-    assert!(says.contains("there is no group g9"), "{says}");
+    assert!(says.contains("group g9 does not exist"), "{says}");
     let shown = ok(dir, &["recover"]);
-    assert_eq!(shown.matches("nothing to give up").count(), 9, "{shown}");
+    assert_eq!(shown.matches("nothing to recover").count(), 9, "{shown}");
 }
 
 fn segment(dir: &Path, name: &str) -> PathBuf {

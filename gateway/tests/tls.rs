@@ -31,7 +31,7 @@ fn tls_auto_needs_one_flag_and_nothing_else() {
     ok(dir, &["put", "hello", "hello.txt"]);
     assert_eq!(ok(dir, &["get", "hello"]), "hello\n");
     ok(dir, &["health"]);
-    assert!(ok(dir, &["doctor"]).contains("https       the certificate is good"));
+    assert!(ok(dir, &["doctor"]).contains("https       the certificate is valid"));
     assert!(!ok(dir, &["bucket", "ls"]).contains("doctor"));
     assert!(ok(dir, &["env"]).contains(&format!("AWS_CA_BUNDLE={ca}")));
     assert!(ok(dir, &["client-config", "boto3"]).contains(&ca));

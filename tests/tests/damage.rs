@@ -75,11 +75,11 @@ fn harmless(kind: Kind, words: &str) {
 /// Messages for an item with a damaged header. If it is not in the location index yet, its location
 /// is unknown.
 const HEADER: [&str; 2] = [
-    "the record's header does not verify",
+    "the record header is corrupt",
     "is missing on this disk",
 ];
 /// Messages for an item with damaged data.
-const BYTES: [&str; 1] = ["its bytes do not verify"];
+const BYTES: [&str; 1] = ["data checksum mismatch"];
 
 /// At most one object is rejected, only for GET and with one of these messages, and `status` lists
 /// it.
@@ -191,7 +191,7 @@ fn only_damage_to_the_latest_vote_makes_a_group_read_only() {
                 continue;
             };
             let says = format!(
-                "read-only: its vote is lost; stop the server, and `minikv recover --group {group}` says what would be lost"
+                "read-only: its vote is lost; stop the server and run `minikv recover --group {group}` to see what would be lost"
             );
             assert_eq!(outcome.troubles, std::slice::from_ref(&says));
             assert!(
@@ -221,7 +221,7 @@ fn entry(kind: Kind, words: &str) {
         for (question, answer) in &outcome.found.refused {
             assert!(question.starts_with("GET "), "{question}");
             assert!(
-                answer.ends_with("the record's header does not verify"),
+                answer.ends_with("the record header is corrupt"),
                 "{answer}"
             );
         }
@@ -232,7 +232,7 @@ fn entry(kind: Kind, words: &str) {
         .collect();
     each(data, |spot, outcome| {
         let says = format!(
-            "neither reads nor writes: entry {}, which was not applied, is damaged; stop the server, and `minikv recover --group 1` says what would be lost",
+            "neither reads nor writes: entry {}, which was not applied, is damaged; stop the server and run `minikv recover --group 1` to see what would be lost",
             spot.index
         );
         assert_eq!(outcome.troubles, std::slice::from_ref(&says), "{spot:?}");
@@ -355,7 +355,7 @@ fn sstable_is_served_and_repaired_from_its_mirror_copy() {
                 continue;
             };
             assert!(
-                line.contains(&name) && line.ends_with("; written again from its twin"),
+                line.contains(&name) && line.ends_with("; restored from its mirror copy"),
                 "{line}"
             );
             repaired.set(repaired.get() + 1);
@@ -574,7 +574,7 @@ fn identity_and_boot_number_are_repaired_from_mirror_copies() {
                 panic!("{spot:?}: {outcome:?}")
             };
             assert!(line.starts_with(&format!("{file}: /data/{file}")), "{line}");
-            assert!(line.ends_with("; written again from its twin"), "{line}");
+            assert!(line.ends_with("; restored from its mirror copy"), "{line}");
         });
     }
 }

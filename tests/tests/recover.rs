@@ -255,7 +255,7 @@ fn missing_directory_or_group_is_reported() {
     assert!(
         run(&disk, true)
             .unwrap_err()
-            .contains("is no minikv data directory")
+            .contains("is not a minikv data directory")
     );
     assert_eq!(disk.files().len(), 0);
     let (disk, _) = PreparedStore::new().unwrap().copy();
@@ -264,7 +264,7 @@ fn missing_directory_or_group_is_reported() {
         let says = done.unwrap_err().to_string();
         assert_eq!(
             says,
-            "there is no group g7: this directory has groups 0 to 1"
+            "group g7 does not exist: this directory has groups 0 to 1"
         );
         Ok(())
     })

@@ -334,7 +334,7 @@ fn single_node_reports_damage_and_never_serves_it() {
         clock::sleep(Duration::from_secs(20)).await;
         let damage = world.node.status().await.damage;
         assert_eq!(damage.len(), 1, "{damage:?}");
-        assert!(damage[0].ends_with("its bytes do not verify"), "{damage:?}");
+        assert!(damage[0].ends_with("data checksum mismatch"), "{damage:?}");
         assert!(world.node.scrub_counts().found > 0);
         // A wrong response is an error here.
         let known = world.client.ledger().lock().clone();

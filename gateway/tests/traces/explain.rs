@@ -137,7 +137,7 @@ fn denial_is_explained_only_to_the_affected_tenant() {
     let world = World { home, server };
     let shown = world.run(&["explain", &refused]);
     assert!(
-        shown.contains("AccessDenied") && shown.contains("not known any more"),
+        shown.contains("AccessDenied") && shown.contains("no longer available"),
         "{shown}"
     );
     let (code, words) = fails(world.home.path(), &["explain", &read]);

@@ -333,7 +333,7 @@ fn cluster_is_upgraded_node_by_node() {
         world.nodes.start(3);
         let refused = || world.nodes.failed().pop().unwrap_or_default();
         until("the older build does not start", || !refused().is_empty()).await;
-        let why = format!("has format {NEW}, this minikv knows up to {OLD}; run the newer minikv that wrote it");
+        let why = format!("has format {NEW}, but this minikv supports formats up to {OLD}; run the newer minikv that wrote it");
         assert!(refused().ends_with(&why), "{}", refused());
         world.restart_as(3, NEW).await;
 

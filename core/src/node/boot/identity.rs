@@ -360,7 +360,7 @@ mod tests {
                     disk.plant("/data/identity.twin", &older).unwrap();
                 }
                 let refused = open(&*on, dir, 8, None, &[], old).await.err().unwrap();
-                let why = "/data has format 2, this minikv knows up to 1; run the newer minikv that wrote it";
+                let why = "/data has format 2, but this minikv supports formats up to 1; run the newer minikv that wrote it";
                 assert_eq!(refused.to_string(), why);
             }
             for _ in 0..2 {
