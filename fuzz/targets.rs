@@ -782,7 +782,11 @@ pub fn tokens(data: &[u8]) {
     let at = data.len() % changed.len();
     changed[at] = if changed[at] == b'A' { b'B' } else { b'A' };
     assert_eq!(key.open(listing, text(&changed)), None);
-    assert_eq!(key.open(listing, text(data)), None, "a forged token must not open");
+    assert_eq!(
+        key.open(listing, text(data)),
+        None,
+        "a forged token must not open"
+    );
     if let Some(id) = VersionId::parse(text(data)) {
         assert_eq!(id.to_string(), text(data));
     }

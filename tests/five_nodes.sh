@@ -6,4 +6,8 @@ MINIKV_BINARY=$(realpath "${1:?usage: tests/five_nodes.sh PATH-TO-MINIKV}")
 export MINIKV_BINARY MINIKV_TEST_FIVE_NODES=1
 cd "$(dirname "$0")/.."
 suites=(admin audit backup console export grpc identity import kv notify replication tls traces upkeep wire)
-cargo test --workspace --locked --no-fail-fast "${suites[@]/#/--test=}"
+run() { cargo test --workspace --locked --test integration -- "$@"; }
+# By exact name: a filter such as `backup::` would also select `cluster::backup::`.
+mapfile -t tests < <(run --list | sed -n 's/: test$//p' | grep -E "^($(IFS='|' && echo "${suites[*]}"))::")
+[ "${#tests[@]}" -gt 0 ] || { echo "no tests found" >&2; exit 1; }
+run --exact "${tests[@]}"

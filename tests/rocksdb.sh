@@ -7,6 +7,6 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 command -v c++ >/dev/null || { echo "a C++ compiler is missing: apt-get install g++" >&2; exit 2; }
 # Release throughout: the C++ is built once, and the benches want it fast.
-cargo test --release --locked -p minikv-core --features rocksdb --lib engine::conformance
-cargo test --release --locked -p minikv --features rocksdb --test engines
+cargo test --release --locked -p minikv-storage --features rocksdb --lib engine::conformance
+cargo test --release --locked -p minikv --features rocksdb --test integration engines::
 echo "rocksdb: all passed, $(date -u +%F), commit $(git rev-parse --short HEAD)"

@@ -1,28 +1,19 @@
-//! A strongly consistent, ordered, transactional KV core whose values may be huge.
+//! A strongly consistent, ordered, transactional key-value store whose values may be very large.
 //!
-//! It knows keys, versions, conditions, content (inline or chunks) and usage. Metadata and XML are opaque to it.
-//! Who may import whom stands in ARCHITECTURE.md, and a test reads it.
+//! It knows keys, versions, conditions, content (inline or in chunks) and usage. Metadata and XML are
+//! opaque to it. This crate only re-exports the crates in its subdirectories, which ARCHITECTURE.md
+//! describes.
 
-pub mod chunk;
-pub(crate) mod directory;
-pub mod engine;
-pub mod env;
-pub mod group;
-pub mod ids;
-pub mod jobs;
-pub mod kv;
-pub(crate) mod leader;
-pub mod log;
-pub mod node;
-pub mod planted;
-pub(crate) mod raft;
-pub(crate) mod repair;
-pub(crate) mod replica;
-pub mod shard;
 #[doc(hidden)]
-pub mod skipped;
-pub mod state;
-pub mod steps;
-pub(crate) mod store;
-pub mod txn;
-pub mod types;
+pub use minikv_base::skipped;
+pub use minikv_base::{ids, jobs, planted, steps, types};
+pub use minikv_cluster::{chunk, group, kv, shard, txn};
+pub use minikv_node as node;
+pub use minikv_state as state;
+pub use minikv_storage::{engine, log};
+
+/// The clock, disk, network, randomness and tasks, both real and simulated.
+pub mod env {
+    pub use minikv_base::env::*;
+    pub use minikv_sim as sim;
+}

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 const _: () = assert!(
-    !minikv_core::planted::PLANTED,
+    !minikv_base::planted::PLANTED,
     "the server is never built with planted bugs"
 );
 

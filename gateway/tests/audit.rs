@@ -1,14 +1,4 @@
 //! The audit trail of a real server: who did what, and who was denied.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "real processes, real files, real time"
-)]
-
-mod process;
-#[path = "process/signed.rs"]
-mod signed;
 
 use std::io::Write;
 use std::path::Path;
@@ -18,6 +8,9 @@ use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
 use process::{Server, fails, ok, run, text};
 use serde_json::{Value, json};
 use signed::Key;
+
+use crate::process;
+use crate::process::signed;
 
 const USERS: &str = "\
 [[users]]

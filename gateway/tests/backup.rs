@@ -1,15 +1,4 @@
 //! `minikv backup` and `minikv restore` with real servers and real files.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "real processes, real files"
-)]
-
-mod process;
-#[path = "import/relay.rs"]
-mod relay;
-#[path = "process/signed.rs"]
-mod signed;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -19,6 +8,10 @@ use process::{Server, fails, http, minikv, ok, run, text};
 use serde_json::Value;
 use signed::Key;
 use tempfile::TempDir;
+
+use crate::import::relay;
+use crate::process;
+use crate::process::signed;
 
 /// A server in its own directory. Its backups go to the subdirectory `vault`.
 struct Store {

@@ -10,13 +10,6 @@
 //! `MINIKV_COMPACTION=full` overwrites 100,000 objects of 4 KiB and 200 of 8 MiB five times, with
 //! the default segment size. `MINIKV_KILL_POINTS` sets the number of kills.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "real processes, real files, real time"
-)]
-#![allow(clippy::unwrap_used)]
-
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 

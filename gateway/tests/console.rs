@@ -1,15 +1,5 @@
 //! Tests a real server's console with the requests that a browser sends. `compat-tests/console.sh`
 //! walks through its pages.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "real processes, real files, real time"
-)]
-
-mod process;
-#[path = "process/signed.rs"]
-mod signed;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -18,6 +8,9 @@ use process::{Server, http_whole, ok};
 use serde_json::{Value, json};
 use signed::Key;
 use tempfile::TempDir;
+
+use crate::process;
+use crate::process::signed;
 
 struct Answer {
     status: u16,

@@ -5,13 +5,6 @@
 //! same at full size, and also requires root. `MINIKV_FULL_DIR` selects the file system, and
 //! `MINIKV_FULL_ROUNDS` sets how many times it is filled.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "real processes, real files, real time"
-)]
-#![allow(clippy::unwrap_used)]
-
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,25 +25,23 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Small objects: their bytes are in Raft entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_full_of_small_objects_loses_none_and_recovers() {
-    let test = "disk_full_of_small_objects_loses_none_and_recovers";
     match std::env::var_os("MINIKV_FULL_DIR") {
         Some(dir) => fill_and_empty(dir.into(), "small", 4096).await,
-        None => on_a_disk_of_its_own(test, "64M"),
+        None => on_a_disk_of_its_own("64M"),
     }
 }
 
 /// Large objects: their bytes are in chunks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_full_of_large_objects_loses_none_and_recovers() {
-    let test = "disk_full_of_large_objects_loses_none_and_recovers";
     match std::env::var_os("MINIKV_FULL_DIR") {
         Some(dir) => fill_and_empty(dir.into(), "large", 8 << 20).await,
-        None => on_a_disk_of_its_own(test, "256M"),
+        None => on_a_disk_of_its_own("256M"),
     }
 }
 
 /// Reruns the named test on a private tmpfs.
-fn on_a_disk_of_its_own(test: &str, size: &str) {
+fn on_a_disk_of_its_own(size: &str) {
     let dir = tempfile::tempdir().unwrap();
     let script = format!(
         "mount -t tmpfs -o size={size},mode=700 minikv-disk-full \"$1\" || exit {NOT_POSSIBLE}; shift; exec \"$@\""
@@ -59,7 +50,7 @@ fn on_a_disk_of_its_own(test: &str, size: &str) {
         .args(["--mount", "sh", "-c", &script, "sh"])
         .arg(dir.path())
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", test, "--nocapture"])
+        .args(["--exact", &rerun::current_test(), "--nocapture"])
         .env("MINIKV_FULL_DIR", dir.path())
         .env("MINIKV_FULL_ROUNDS", "2")
         .output();

@@ -1,13 +1,6 @@
 //! Every start may use a different engine, after a kill or a clean stop, without losing
 //! acknowledged data.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "real processes, real files, real time"
-)]
-#![allow(clippy::unwrap_used)]
-
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 

@@ -1,19 +1,13 @@
 //! `minikv export`: plain files from a running server, a stopped server and a damaged disk.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "real processes, real files"
-)]
-
-#[path = "process/damage.rs"]
-mod damage;
-mod process;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use process::{Server, fails, ok};
+
+use crate::process;
+use crate::process::damage;
 
 /// The modification times of this directory and everything in it.
 fn changes(path: &Path) -> BTreeMap<PathBuf, SystemTime> {

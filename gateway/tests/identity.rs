@@ -1,16 +1,5 @@
 //! Users, access keys and policies on running servers: created, changed and revoked without a
 //! restart.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "real processes, real files, real time"
-)]
-
-#[allow(dead_code, reason = "shared with the tests of clusters")]
-#[path = "cluster/world.rs"]
-mod cluster;
-mod process;
 
 use std::path::Path;
 use std::process::Output;
@@ -22,6 +11,9 @@ use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
 use minikv::http::actions::{OF_ROOT, ROUTES};
 use process::{Server, fails, ok, run, text};
 use serde_json::Value;
+
+use crate::cluster::world as cluster;
+use crate::process;
 
 /// An access key and its secret.
 #[derive(Clone, Debug)]
@@ -82,7 +74,10 @@ fn user_is_added_and_removed_without_a_restart() {
     ok(dir, &["access-key", "enable", &key.0]);
     assert!(key.may(dir, &users));
     let rotated = Key::of_json(&ok(dir, &["access-key", "rotate", &key.0, "--json"]));
-    assert!(!key.may(dir, &users), "the old secret is rejected immediately");
+    assert!(
+        !key.may(dir, &users),
+        "the old secret is rejected immediately"
+    );
     assert!(rotated.may(dir, &users), "the new secret works immediately");
 
     let second = new_key(dir, &of_alice);

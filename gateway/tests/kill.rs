@@ -2,13 +2,6 @@
 //!
 //! `MINIKV_KILL_ROUNDS` sets the number of kills; by default 10.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "real processes, real files, real time"
-)]
-#![allow(clippy::unwrap_used)]
-
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -89,7 +82,11 @@ async fn clean_shutdown_completes_requests_and_replays_nothing() {
     // This request takes longest, so it is in flight when the signal comes.
     let large = async {
         let answer = known.put(&s3, "large", 64 << 20).await.unwrap();
-        assert!(answer.ok().is_some(), "a PUT was aborted: {}", answer.tell());
+        assert!(
+            answer.ok().is_some(),
+            "a PUT was aborted: {}",
+            answer.tell()
+        );
         Instant::now()
     };
     let stopper = async {

@@ -1,11 +1,5 @@
 //! A server that is killed while lifecycle rules delete objects deletes each expired object once, and nothing else.
 
-#![allow(
-    clippy::disallowed_methods,
-    reason = "real processes, real files, real time"
-)]
-#![allow(clippy::unwrap_used)]
-
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -101,7 +95,10 @@ async fn kill_during_expiration_deletes_nothing_else() {
         rounds += 1;
         assert!(rounds < 100, "{left} objects never expire");
     }
-    assert!(in_the_midst > 0, "no kill happened while objects were expiring");
+    assert!(
+        in_the_midst > 0,
+        "no kill happened while objects were expiring"
+    );
     println!("{rounds} kills, {in_the_midst} of them while objects were expiring");
 
     let s3 = running.s3();

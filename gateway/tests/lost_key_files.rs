@@ -1,19 +1,14 @@
 //! Removes, empties and truncates each file that the server keeps beside the storage core: keys, certificates and lists.
 //!
 //! Elsewhere: the files of the storage core (`tests/tests/lost_files`).
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "real processes, real files"
-)]
-
-mod process;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use process::{Server, fails, ok};
 use serde_json::Value;
+
+use crate::process;
 
 const USERS: &str = "[[users]]\naccess-key = \"ALICESKEY\"\nsecret-key = \"alices-secret-8812\"\n";
 /// The names of the storage core's files and directories, without extensions.

@@ -1,16 +1,4 @@
 //! The names that programs read, taken from a running minikv and compared with `names.txt`.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "a real process lives in real time"
-)]
-
-#[path = "process/golden.rs"]
-mod golden;
-#[path = "process/metrics.rs"]
-mod metrics;
-mod process;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -20,11 +8,15 @@ use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
 use process::{Server, http, ok, run, text};
 use serde_json::Value;
 
+use crate::process;
+use crate::process::golden;
+use crate::process::metrics;
+
 const CONTRACT: &str = "\
 These names are a contract: scripts, dashboards and deployments read them, and minikv keeps them for ever.
 If a line is gone, give the old name back: the code may call a thing what it likes, for instance with
 #[serde(rename = \"...\")]. If a line is new, and you want to keep that name for ever, write the file again:
-  UPDATE_NAMES=1 cargo test -p minikv --test names";
+  UPDATE_NAMES=1 cargo test -p minikv --test integration names::";
 
 /// The command prints the server's response.
 const STATUS: &str = "status, GET /admin/v1/status";
@@ -264,7 +256,7 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("POST", "/admin/v1/policies/readonly/attach?user=alice"),
         ("GET", "/no/such/route"),
     ];
-    let source = include_str!("../src/http/mod.rs");
+    let source = include_str!("../admin/src/http/mod.rs");
     for route in source.split(".route(").skip(1) {
         let route = route.split('"').nth(1).unwrap();
         let route = route

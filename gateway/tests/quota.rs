@@ -1,14 +1,4 @@
 //! Quotas on real servers: many clients fill a bucket to its last byte, and not one byte more is stored.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "real processes, real files, real time"
-)]
-
-#[allow(dead_code, reason = "shared with the tests of clusters")]
-#[path = "cluster/world.rs"]
-mod cluster;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,6 +10,8 @@ use http::{Method, StatusCode};
 use minikv_tests::rng::Rng;
 use minikv_tests::s3::{S3, elements};
 use minikv_tests::server::{self, Server, Setup};
+
+use crate::cluster::world as cluster;
 
 const BUCKET: &str = "photos";
 const LIMIT: u64 = 1 << 20;

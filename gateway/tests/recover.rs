@@ -1,18 +1,12 @@
 //! `minikv recover` from a user's perspective, after a disk has lost an acknowledged entry.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "a real process lives in real time"
-)]
-
-#[path = "process/damage.rs"]
-mod damage;
-mod process;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use process::{Server, fails, ok};
+
+use crate::process;
+use crate::process::damage;
 
 /// The server names the group and the command. The command shows the loss, does not run while the
 /// server is running, and keeps everything else.
@@ -91,7 +85,10 @@ fn recover_reports_a_missing_store_or_group() {
     let (code, says) = fails(dir, &["recover", "--group", "1"]);
     assert_eq!(code, 3);
     assert!(says.contains("is not a minikv data directory"), "{says}");
-    assert!(!dir.join("minikv-data").exists(), "it created a data directory");
+    assert!(
+        !dir.join("minikv-data").exists(),
+        "it created a data directory"
+    );
     Server::start(dir, &[]).stop();
     let (code, says) = fails(dir, &["recover", "--group", "9"]);
     assert_eq!(code, 3);

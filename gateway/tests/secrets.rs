@@ -3,14 +3,6 @@
 //! ```text
 //!   secrets of every kind ──> every call that takes one ──> search what the server wrote, for each in every encoding
 //! ```
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "real processes, real files, real time"
-)]
-
-mod process;
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
@@ -27,6 +19,8 @@ use minikv::auth::signature_v4::{Signer, UNSIGNED_PAYLOAD};
 use minikv::object::etag::hex;
 use process::{Server, http_whole, ok, run, text};
 use serde_json::{Value, json};
+
+use crate::process;
 
 const ROOT: (&str, &str) = ("ROOTSKEY", "canary-of-root-Zq7Lw2");
 const FROM_FILE: (&str, &str) = ("FILESKEY", "canary-of-the-file-Hx4Vn9");

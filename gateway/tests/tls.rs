@@ -1,16 +1,10 @@
 //! https, as operators and commands see it.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "a real process lives in real time"
-)]
-
-mod process;
 
 use std::time::{Duration, Instant};
 
 use process::{Server, fails, http, ok};
+
+use crate::process;
 
 fn write_pair(dir: &std::path::Path, name: &str) -> String {
     let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
@@ -63,7 +57,10 @@ fn replaced_certificate_is_used_without_a_restart() {
     let began = Instant::now();
     // Commands trust the new certificate already, and fail until the server uses it.
     while !process::run(dir, &["get", "hello"]).status.success() {
-        assert!(began.elapsed() < Duration::from_secs(20), "the new certificate was never used");
+        assert!(
+            began.elapsed() < Duration::from_secs(20),
+            "the new certificate was never used"
+        );
         std::thread::sleep(Duration::from_millis(100));
     }
     std::fs::write(dir.join("key.pem"), "rubbish").unwrap();

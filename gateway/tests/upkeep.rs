@@ -1,15 +1,4 @@
 //! `minikv verify`, `repair` and `compact` on real servers and real files.
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "real processes, real files, real time"
-)]
-
-#[allow(dead_code, reason = "shared with the tests of clusters")]
-#[path = "cluster/world.rs"]
-mod cluster;
-mod process;
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -19,6 +8,9 @@ use std::time::{Duration, Instant};
 use cluster::Cluster;
 use process::{Server, fails, ok, run, text};
 use serde_json::Value;
+
+use crate::cluster::world as cluster;
+use crate::process;
 
 /// Flips a bit at this position of a file while the server has it open.
 fn flip(file: &Path, at: u64) {
@@ -165,10 +157,7 @@ fn compact_frees_the_space_of_overwritten_objects() {
     let deadline = Instant::now() + Duration::from_secs(60);
     let mut freed = 0;
     while freed < 20 << 20 {
-        assert!(
-            Instant::now() < deadline,
-            "only {freed} bytes were freed"
-        );
+        assert!(Instant::now() < deadline, "only {freed} bytes were freed");
         let others = process::five_nodes::other_nodes(dir);
         for node in others.iter().map(|(home, _)| &**home).chain([dir]) {
             freed += json(node, &["compact"])["freed_bytes"].as_u64().unwrap();

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all, ready};
-use minikv_core::env::net::{KnownPeer, Lane, Net, NotSent};
+use minikv_base::env::net::{KnownPeer, Lane, Net, NotSent};
 use minikv_net::{
     Admission, Authority, JoinReply, JoinRequest, Membership, Network, NodeKey, NotAdmitted,
 };

@@ -14,8 +14,8 @@ use hyper::client::conn::http2;
 use hyper::client::conn::http2::SendRequest;
 use hyper::rt::Executor;
 use hyper_util::rt::TokioIo;
-use minikv_core::env::net::Lane;
-use minikv_core::env::{clock, random};
+use minikv_base::env::net::Lane;
+use minikv_base::env::{clock, random};
 use rustls::pki_types::CertificateDer;
 use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
@@ -178,7 +178,10 @@ impl Drop for CloseUnlessUsed {
 
 /// Tries each address of a host name in turn.
 async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
+    let mut last = io::Error::new(
+        io::ErrorKind::NotFound,
+        "the host name resolves to no address",
+    );
     for address in lookup_host(address).await? {
         match clock::timeout(ADDRESS_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),

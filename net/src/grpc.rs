@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, Version};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
-use minikv_core::env::task;
+use minikv_base::env::task;
 use prost::Message;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;

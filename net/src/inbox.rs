@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use minikv_core::env::net::Lane;
+use minikv_base::env::net::Lane;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

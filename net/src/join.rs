@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use minikv_core::env::clock;
+use minikv_base::env::clock;
 use rustls::pki_types::CertificateDer;
 use tonic::Code;
 
@@ -78,9 +78,7 @@ pub struct JoinReply {
 
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    #[error(
-        "{address} {why}; specify the cluster address of a running node"
-    )]
+    #[error("{address} {why}; specify the cluster address of a running node")]
     Unreachable { address: String, why: String },
     #[error(
         "{address} belongs to a different cluster than the token; create a token there with `minikv cluster token`"
@@ -153,11 +151,7 @@ pub async fn ask_to_join(
         Ok(Err(status)) => return Err(unreachable(DialError::Broken(grpc::cause(&status)))),
         Err(_) => return Err(unreachable(DialError::Timeout)),
     };
-    reply.ok_or_else(|| {
-        unreachable(DialError::Broken(
-            "invalid response".to_owned(),
-        ))
-    })
+    reply.ok_or_else(|| unreachable(DialError::Broken("invalid response".to_owned())))
 }
 
 /// Returns `None` if the machine presented no key.

@@ -1,4 +1,4 @@
-//! The network between the nodes of a cluster: gRPC over mutual TLS, behind `minikv_core::env::net`.
+//! The network between the nodes of a cluster: gRPC over mutual TLS, behind `minikv_base::env::net`.
 //!
 //! ```text
 //!   core ── send ──> peer: three queues ──> three connections, one per traffic class ──> the peer's inbox ──> receive ── core
@@ -14,7 +14,7 @@
 //! * two nodes without a direct connection communicate through a third (`relay`).
 //!
 //! Elsewhere: message contents (`peer.proto`), which machines may join (the server's
-//! [`Admission`]), and simulated nodes (`minikv_core::env::sim`).
+//! [`Admission`]), and simulated nodes (`minikv_sim`).
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -48,22 +48,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use minikv_core::env::net::{KnownPeer, Lane, Net, NotSent};
-use minikv_core::env::task::JoinHandle;
-use minikv_core::env::{clock, random, task};
-use parking_lot::{Mutex, RwLock};
-use rustls::pki_types::CertificateDer;
-use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
-
 use connection::Connection;
+use futures::future::BoxFuture;
 pub use identity::{Authority, CERTIFICATE_DAYS, NodeKey};
 use inbox::Inbox;
 pub use join::{Admission, JoinError, JoinReply, JoinRequest, NotAdmitted, ask_to_join};
+use minikv_base::env::net::{KnownPeer, Lane, Net, NotSent};
+use minikv_base::env::task::JoinHandle;
+use minikv_base::env::{clock, random, task};
+use parking_lot::{Mutex, RwLock};
 use peer::{Opening, Peer};
 use queue::{Letter, NotTaken};
+use rustls::pki_types::CertificateDer;
 use tls::Tls;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
 use trust::{Stranger, Trust};
 
 /// The maximum message length. Entries and frames are at most 1 MiB, and some messages carry two.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock::{self, Instant};
-use minikv_core::env::net::Lane;
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::net::Lane;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

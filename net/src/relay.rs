@@ -20,7 +20,7 @@
 
 use std::sync::Arc;
 
-use minikv_core::env::net::Lane;
+use minikv_base::env::net::Lane;
 
 use crate::Shared;
 use crate::peer::Peer;

@@ -529,7 +529,10 @@ async fn joining_requires_the_right_token() {
     assert!(words.contains("the token has expired"), "{words}");
     let other = ask_to_join(&one.address, &[9; 32], &key, request("open"));
     let words = other.await.unwrap_err().to_string();
-    assert!(words.contains("different cluster than the token"), "{words}");
+    assert!(
+        words.contains("different cluster than the token"),
+        "{words}"
+    );
 }
 
 /// The next bytes of a deterministic pseudorandom sequence.

@@ -8,8 +8,7 @@
 
 use std::path::Path;
 
-const COMMAND: &str =
-    "To regenerate it: UPDATE_PROTO=1 cargo test -p minikv-net --test generated";
+const COMMAND: &str = "To regenerate it: UPDATE_PROTO=1 cargo test -p minikv-net --test generated";
 
 #[test]
 fn generated_code_matches_the_proto_file() {

@@ -166,10 +166,7 @@ pub fn read(bytes: &[u8]) -> Result<Content, WrongBytes> {
             word.try_into().ok().map(u64::from_be_bytes)
         };
         let (Some(seed), Some(size)) = (word(at), word(at + 8)) else {
-            return Err(wrong(
-                at,
-                "truncated piece header".to_owned(),
-            ));
+            return Err(wrong(at, "truncated piece header".to_owned()));
         };
         if size < HEAD || size > len - at as u64 {
             return Err(wrong(at, format!("piece {seed} says it has {size} bytes")));

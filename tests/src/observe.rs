@@ -86,7 +86,9 @@ pub async fn all(kv: &Kv) -> Result<Seen, ObserveError> {
             for part in found.parts {
                 let piece = Piece::of_etag(&part.etag).filter(|piece| piece.size == part.size);
                 let Some(piece) = piece else {
-                    return Err(contradiction(format!("{part:?} does not match any written part")));
+                    return Err(contradiction(format!(
+                        "{part:?} does not match any written part"
+                    )));
                 };
                 parts.insert(part.number, piece);
             }

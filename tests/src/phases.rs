@@ -142,7 +142,9 @@ pub fn recover(disk: &SimDisk, ledger: &Ledger, shape: Shape) -> Result<(), Stri
         }
         let damage = world.node.status().await.damage;
         if !damage.is_empty() {
-            return Err(format!("nothing was damaged, but status reports {damage:?}"));
+            return Err(format!(
+                "nothing was damaged, but status reports {damage:?}"
+            ));
         }
         use_it(&world).await
     })

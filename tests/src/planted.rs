@@ -4,9 +4,9 @@
 //!   simulate --planted       prints this table
 //!   planted-bugs [BUG...]    checks that each test passes without its bug and fails with it
 //! ```
-//! Always true: the table has exactly the bugs that core/src names, and the tests that it names exist (`tests/planted.rs`).
+//! Always true: the table has exactly the bugs that `core` names, and the tests that it names exist (`tests/planted.rs`).
 //!
-//! Elsewhere: the switch (`core/src/planted.rs`), what counts as caught (`planted_check`).
+//! Elsewhere: the switch (`core/base/src/planted.rs`), what counts as caught (`planted_check`).
 
 use std::fmt;
 
@@ -21,10 +21,10 @@ pub struct PlantedBug {
 /// Prefer a test: it takes a fraction of the time, and does not depend on a lucky seed.
 #[derive(Debug)]
 pub enum CaughtBy {
-    /// A unit test of minikv-core, by its full path.
-    Unit(&'static str),
-    /// A test binary of minikv-tests, and a test in it.
-    Integration(&'static str, &'static str),
+    /// A unit test: the directory of its crate under `core`, and its full path.
+    Unit(&'static str, &'static str),
+    /// An integration test of minikv-tests, by its full path.
+    Integration(&'static str),
     /// The flags with which some seed of `simulate --mix fixed` fails.
     Simulation(&'static str),
 }
@@ -48,100 +48,100 @@ const fn bug(name: &'static str, effect: &'static str, caught_by: CaughtBy) -> P
 #[rustfmt::skip]
 pub static ALL: &[PlantedBug] = &[
     // Raft
-    bug("append-failure-is-success", "an append without a response counts as stored, so an entry is committed without a majority", Integration("members", "consensus::isolated_leader_acknowledges_no_write")),
-    bug("append-not-fsynced", "entries are acknowledged before their fsync", Integration("members", "consensus::write_waits_for_the_fsync_of_a_follower")),
-    bug("apply-before-local-fsync", "an entry is applied before its record is durable on this node", Integration("members", "consensus::follower_applies_an_entry_only_after_its_own_fsync")),
-    bug("leader-restored-at-start", "a leader that restarts continues without an election", Integration("members", "consensus::restarted_leader_does_not_continue_its_term")),
-    bug("pre-vote-granted-on-failure", "a pre-vote without a response counts as granted", Integration("members", "consensus::isolated_follower_keeps_its_term")),
-    bug("read-before-applied", "a member serves a read before it has applied the read index", Integration("members", "reads::read_on_a_lagging_follower_sees_the_acknowledged_write")),
-    bug("read-gives-up-with-another", "a read fails with the round of another read that it had joined", Unit("node::read_tests::read_is_retried_when_the_round_that_it_joined_fails")),
-    bug("read-without-round", "the leader returns its index without confirming that it leads", Integration("members", "reads::isolated_leader_serves_no_read")),
-    bug("joined-read-round", "a read joins a round that began before it", Unit("group::read::tests::read_waits_for_a_round_that_starts_after_it")),
-    bug("list-without-round", "listings read this node's replicas without requesting a read index", Integration("members", "reads::isolated_node_serves_no_listing")),
-    bug("vote-for-a-shorter-log", "a node votes for a candidate with an older log", Integration("members", "consensus::follower_that_missed_a_write_is_not_elected")),
-    bug("vote-not-fsynced", "a vote is sent before its fsync", Integration("members", "consensus::vote_is_granted_only_after_its_fsync")),
+    bug("append-failure-is-success", "an append without a response counts as stored, so an entry is committed without a majority", Integration("members::consensus::isolated_leader_acknowledges_no_write")),
+    bug("append-not-fsynced", "entries are acknowledged before their fsync", Integration("members::consensus::write_waits_for_the_fsync_of_a_follower")),
+    bug("apply-before-local-fsync", "an entry is applied before its record is durable on this node", Integration("members::consensus::follower_applies_an_entry_only_after_its_own_fsync")),
+    bug("leader-restored-at-start", "a leader that restarts continues without an election", Integration("members::consensus::restarted_leader_does_not_continue_its_term")),
+    bug("pre-vote-granted-on-failure", "a pre-vote without a response counts as granted", Integration("members::consensus::isolated_follower_keeps_its_term")),
+    bug("read-before-applied", "a member serves a read before it has applied the read index", Integration("members::reads::read_on_a_lagging_follower_sees_the_acknowledged_write")),
+    bug("read-gives-up-with-another", "a read fails with the round of another read that it had joined", Unit("node", "read_tests::read_is_retried_when_the_round_that_it_joined_fails")),
+    bug("read-without-round", "the leader returns its index without confirming that it leads", Integration("members::reads::isolated_leader_serves_no_read")),
+    bug("joined-read-round", "a read joins a round that began before it", Unit("cluster", "group::read::tests::read_waits_for_a_round_that_starts_after_it")),
+    bug("list-without-round", "listings read this node's replicas without requesting a read index", Integration("members::reads::isolated_node_serves_no_listing")),
+    bug("vote-for-a-shorter-log", "a node votes for a candidate with an older log", Integration("members::consensus::follower_that_missed_a_write_is_not_elected")),
+    bug("vote-not-fsynced", "a vote is sent before its fsync", Integration("members::consensus::vote_is_granted_only_after_its_fsync")),
     // Lost files
-    bug("lost-segment-not-noticed", "a member that lost its newest meta segment votes", Integration("lost_files", "cluster::lost_meta_segment_cannot_elect_a_leader_that_lacks_writes")),
-    bug("new-segment-not-in-manifest", "the manifest keeps naming the segment that the start found", Integration("lost_files", "single_node::lost_meta_segment_can_be_restored")),
+    bug("lost-segment-not-noticed", "a member that lost its newest meta segment votes", Integration("lost_files::cluster::lost_meta_segment_cannot_elect_a_leader_that_lacks_writes")),
+    bug("new-segment-not-in-manifest", "the manifest keeps naming the segment that the start found", Integration("lost_files::single_node::lost_meta_segment_can_be_restored")),
     // Snapshots
-    bug("applied-mark-behind", "the state's applied index is one lower than it should be", Unit("node::changes_tests::feed_token_survives_a_crash")),
-    bug("half-installed-snapshot", "a member switches to a snapshot before it has all payloads", Integration("scrub", "payload_missing_from_a_snapshot_is_read_from_another_member")),
-    bug("install-keeps-old-overlay", "rows that no checkpoint held yet stay above an installed snapshot", Unit("engine::conformance::behaviour::on_native::installed_checkpoint_replaces_everything")),
-    bug("refused-state-is-installed", "a snapshot that openraft rejected is remembered as installed", Unit("node::copies_tests::rejected_snapshot_leaves_no_files")),
+    bug("applied-mark-behind", "the state's applied index is one lower than it should be", Unit("node", "changes_tests::feed_token_survives_a_crash")),
+    bug("half-installed-snapshot", "a member switches to a snapshot before it has all payloads", Integration("scrub::payload_missing_from_a_snapshot_is_read_from_another_member")),
+    bug("install-keeps-old-overlay", "rows that no checkpoint held yet stay above an installed snapshot", Unit("storage", "engine::conformance::behaviour::on_native::installed_checkpoint_replaces_everything")),
+    bug("refused-state-is-installed", "a snapshot that openraft rejected is remembered as installed", Unit("node", "copies_tests::rejected_snapshot_leaves_no_files")),
     // Boots
-    bug("boot-lineage-ignored", "a higher boot number is enough, so an old copy of a disk is accepted after a few starts", Unit("node::boot::known::tests::disk_restored_from_an_old_copy_is_rejected")),
-    bug("boot-not-confirmed-before-vote", "a node votes and acknowledges entries before its boot is confirmed", Unit("node::boot::exchange::tests::rejoining_replica_does_not_wait_for_removed_founders")),
-    bug("boot-number-ignored", "every boot is confirmed", Unit("node::boot::known::tests::disk_restored_from_an_old_copy_is_rejected")),
-    bug("reply-to-another-run", "a node accepts responses meant for its earlier run", Unit("node::transport::tests::response_to_another_boot_is_ignored")),
+    bug("boot-lineage-ignored", "a higher boot number is enough, so an old copy of a disk is accepted after a few starts", Unit("node", "boot::known::tests::disk_restored_from_an_old_copy_is_rejected")),
+    bug("boot-not-confirmed-before-vote", "a node votes and acknowledges entries before its boot is confirmed", Unit("node", "boot::exchange::tests::rejoining_replica_does_not_wait_for_removed_founders")),
+    bug("boot-number-ignored", "every boot is confirmed", Unit("node", "boot::known::tests::disk_restored_from_an_old_copy_is_rejected")),
+    bug("reply-to-another-run", "a node accepts responses meant for its earlier run", Unit("node", "transport::tests::response_to_another_boot_is_ignored")),
     // Sessions
-    bug("conditions-checked-by-the-gateway", "conditions are checked by a read before the write, not by apply", Integration("members", "retries::only_one_of_two_racing_creates_succeeds")),
-    bug("retry-without-session", "a repeated command carries no session", Integration("members", "retries::create_succeeds_although_its_first_response_is_lost")),
-    bug("session-result-not-looked-up", "apply executes a repeated command again", Unit("state::tests::sessions::second_delivery_returns_the_first_result")),
-    bug("unknown-is-not-done", "a command without a response counts as not executed", Integration("members", "retries::write_without_any_response_has_an_unknown_outcome")),
+    bug("conditions-checked-by-the-gateway", "conditions are checked by a read before the write, not by apply", Integration("members::retries::only_one_of_two_racing_creates_succeeds")),
+    bug("retry-without-session", "a repeated command carries no session", Integration("members::retries::create_succeeds_although_its_first_response_is_lost")),
+    bug("session-result-not-looked-up", "apply executes a repeated command again", Unit("state", "tests::sessions::second_delivery_returns_the_first_result")),
+    bug("unknown-is-not-done", "a command without a response counts as not executed", Integration("members::retries::write_without_any_response_has_an_unknown_outcome")),
     // State
-    bug("apply-by-its-own-clock", "apply uses the clock of its node", Unit("state::tests::objects::last_modified_never_goes_back_within_a_key")),
-    bug("bucket-delete-without-prepare-check", "a bucket that has objects can be deleted", Unit("state::tests::delete_bucket::non_empty_bucket_is_not_deleted")),
-    bug("stale-bucket-epoch", "a group ignores that a command was planned with newer settings of the bucket", Unit("state::tests::objects::command_planned_with_another_bucket_state_is_retryable")),
-    bug("version-order-by-clock", "the version with the later clock is the newest", Integration("members", "reads::overwrite_wins_although_the_clocks_went_back")),
+    bug("apply-by-its-own-clock", "apply uses the clock of its node", Unit("state", "tests::objects::last_modified_never_goes_back_within_a_key")),
+    bug("bucket-delete-without-prepare-check", "a bucket that has objects can be deleted", Unit("state", "tests::delete_bucket::non_empty_bucket_is_not_deleted")),
+    bug("stale-bucket-epoch", "a group ignores that a command was planned with newer settings of the bucket", Unit("state", "tests::objects::command_planned_with_another_bucket_state_is_retryable")),
+    bug("version-order-by-clock", "the version with the later clock is the newest", Integration("members::reads::overwrite_wins_although_the_clocks_went_back")),
     // Transactions
-    bug("answer-before-the-commit", "the client receives \"done\" before the commit entry is committed", Unit("txn::model::search::one_transaction_survives_every_single_fault")),
-    bug("commit-before-every-yes", "the coordinator commits once its own group has prepared", Unit("txn::model::search::one_transaction_survives_every_single_fault")),
-    bug("commit-over-aborted", "a transaction commits after its abort was committed", Unit("state::tests::transactions::decision_is_final_and_a_late_pending_changes_nothing")),
-    bug("no-record-is-aborted", "an intent without a transaction record is removed without committing the abort", Unit("txn::recovery::tests::only_a_record_decides")),
-    bug("participant-not-told", "the coordinator drops its record although a participant has not received the outcome", Unit("node::tests::transaction_across_groups_is_atomic")),
-    bug("pending-over-aborted", "a late `pending` is accepted after the abort was committed", Unit("state::tests::transactions::decision_is_final_and_a_late_pending_changes_nothing")),
-    bug("reader-takes-the-old-value", "a reader that meets an intent returns the old value, whatever was decided", Unit("node::tests::transaction_across_groups_is_atomic")),
-    bug("record-dropped-unconfirmed", "a transaction record is dropped before all participants have confirmed the outcome", Unit("state::tests::transactions::decision_is_final_and_a_late_pending_changes_nothing")),
-    bug("silence-is-an-abort", "a commit without a response counts as aborted", Unit("txn::coordinator::tests::commit_with_unknown_outcome_is_never_proposed_again")),
-    bug("written-over-an-intent", "a write ignores the intent on its key", Unit("state::tests::transactions::intent_blocks_other_writes_until_it_is_decided")),
+    bug("answer-before-the-commit", "the client receives \"done\" before the commit entry is committed", Unit("cluster", "txn::model::search::one_transaction_survives_every_single_fault")),
+    bug("commit-before-every-yes", "the coordinator commits once its own group has prepared", Unit("cluster", "txn::model::search::one_transaction_survives_every_single_fault")),
+    bug("commit-over-aborted", "a transaction commits after its abort was committed", Unit("state", "tests::transactions::decision_is_final_and_a_late_pending_changes_nothing")),
+    bug("no-record-is-aborted", "an intent without a transaction record is removed without committing the abort", Unit("cluster", "txn::recovery::tests::only_a_record_decides")),
+    bug("participant-not-told", "the coordinator drops its record although a participant has not received the outcome", Unit("node", "tests::transaction_across_groups_is_atomic")),
+    bug("pending-over-aborted", "a late `pending` is accepted after the abort was committed", Unit("state", "tests::transactions::decision_is_final_and_a_late_pending_changes_nothing")),
+    bug("reader-takes-the-old-value", "a reader that meets an intent returns the old value, whatever was decided", Unit("node", "tests::transaction_across_groups_is_atomic")),
+    bug("record-dropped-unconfirmed", "a transaction record is dropped before all participants have confirmed the outcome", Unit("state", "tests::transactions::decision_is_final_and_a_late_pending_changes_nothing")),
+    bug("silence-is-an-abort", "a commit without a response counts as aborted", Unit("cluster", "txn::coordinator::tests::commit_with_unknown_outcome_is_never_proposed_again")),
+    bug("written-over-an-intent", "a write ignores the intent on its key", Unit("state", "tests::transactions::intent_blocks_other_writes_until_it_is_decided")),
     // Change feed
-    bug("change-position-by-sequence", "a change is positioned in the feed where its version got its sequence, not where it became visible", Unit("state::tests::changes::transaction_appears_in_the_feed_when_it_becomes_visible")),
-    bug("token-skips-a-group", "a token skips a group's changes that did not fit in the page", Integration("members", "reads::small_pages_of_the_change_feed_skip_no_change")),
+    bug("change-position-by-sequence", "a change is positioned in the feed where its version got its sequence, not where it became visible", Unit("state", "tests::changes::transaction_appears_in_the_feed_when_it_becomes_visible")),
+    bug("token-skips-a-group", "a token skips a group's changes that did not fit in the page", Integration("members::reads::small_pages_of_the_change_feed_skip_no_change")),
     // Limits
-    bug("debt-not-paid-first", "groups get shares although more is stored than the limit allows, so deletes pay for writes", Unit("state::deal::tests::quota_below_the_usage_allocates_nothing")),
-    bug("freed-room-counts-twice", "a group may use quota freed during an allocation, which also counts it", Unit("state::tests::allowances::quota_freed_during_an_allocation_waits_for_the_next_one")),
-    bug("refused-while-room-moves", "a write is rejected based on group usage measured at different times", Integration("quotas", "write_fits_although_an_object_moves_during_allocation")),
+    bug("debt-not-paid-first", "groups get shares although more is stored than the limit allows, so deletes pay for writes", Unit("state", "deal::tests::quota_below_the_usage_allocates_nothing")),
+    bug("freed-room-counts-twice", "a group may use quota freed during an allocation, which also counts it", Unit("state", "tests::allowances::quota_freed_during_an_allocation_waits_for_the_next_one")),
+    bug("refused-while-room-moves", "a write is rejected based on group usage measured at different times", Integration("quotas::write_fits_although_an_object_moves_during_allocation")),
     // TTL
-    bug("time-out-by-sequence", "a time-out removes the version that it has waited for, although that was renewed", Unit("state::tests::timers::renewal_always_wins_over_the_earlier_timeout")),
-    bug("timers-by-the-wall-clock", "a leader counts short TTLs by its wall clock", Unit("leader::timers::tests::short_ttl_ignores_the_wall_clock")),
+    bug("time-out-by-sequence", "a time-out removes the version that it has waited for, although that was renewed", Unit("state", "tests::timers::renewal_always_wins_over_the_earlier_timeout")),
+    bug("timers-by-the-wall-clock", "a leader counts short TTLs by its wall clock", Unit("cluster", "leader::timers::tests::short_ttl_ignores_the_wall_clock")),
     // Chunks
-    bug("claim-below-majority", "a claim needs one copy only", Unit("state::tests::members::claim_needs_a_majority_and_lists_the_missing_copies")),
-    bug("claims-not-looked-for", "a member fetches only copies that are on the list of missing ones", Unit("store::repair_queue::tests::full_queue_triggers_a_search_of_all_rows")),
-    bug("copies-told-before-they-are-stored", "a claim names every member as a holder", Integration("members", "copies::missing_copy_stays_listed_until_it_is_fetched")),
-    bug("copy-confirmed-unfetched", "a member confirms a missing copy without fetching it", Integration("members", "copies::missing_copy_stays_listed_until_it_is_fetched")),
-    bug("frame-acknowledged-before-fsync", "a frame is acknowledged before its fsync", Integration("members", "consensus::upload_waits_for_the_fsync_of_its_frames")),
-    bug("frames-of-closed-stages-taken", "a member stores frames of stages that have ended", Integration("members", "copies::frame_that_arrives_after_its_object_was_released_is_not_kept")),
-    bug("late-claim-applies", "a claim of a closed stage is applied", Unit("state::tests::objects::late_claim_of_an_abandoned_stage_is_rejected")),
-    bug("no-second-look-at-the-stage", "a frame is kept although its stage ended while it was written", Unit("store::stage_watch::tests::snapshot_ends_only_the_watches_that_began_before_it")),
-    bug("pins-ignored", "chunks are released although they are still being read", Integration("members", "moving::download_completes_although_its_node_drops_the_group")),
-    bug("reads-ask-nobody", "a GET does not ask other members for missing or damaged bytes", Integration("chunks", "damaged_chunks_are_read_from_another_member_and_repaired")),
-    bug("recovered-frames-not-judged", "frames that recovery found stay, even if nothing refers to them", Unit("node::sim_tests::unreferenced_payload_copy_is_not_kept")),
-    bug("released-at-once", "the next sweep releases freed chunks even if they are being read", Integration("chunks", "clock_jump_does_not_release_chunks_being_read")),
-    bug("released-by-the-wall-clock", "a leader trusts the wall clock of the node that freed a chunk", Integration("chunks", "clock_jump_does_not_release_chunks_being_read")),
-    bug("short-list-not-kept", "a claim does not list missing copies", Unit("state::tests::members::claim_needs_a_majority_and_lists_the_missing_copies")),
+    bug("claim-below-majority", "a claim needs one copy only", Unit("state", "tests::members::claim_needs_a_majority_and_lists_the_missing_copies")),
+    bug("claims-not-looked-for", "a member fetches only copies that are on the list of missing ones", Unit("cluster", "store::repair_queue::tests::full_queue_triggers_a_search_of_all_rows")),
+    bug("copies-told-before-they-are-stored", "a claim names every member as a holder", Integration("members::copies::missing_copy_stays_listed_until_it_is_fetched")),
+    bug("copy-confirmed-unfetched", "a member confirms a missing copy without fetching it", Integration("members::copies::missing_copy_stays_listed_until_it_is_fetched")),
+    bug("frame-acknowledged-before-fsync", "a frame is acknowledged before its fsync", Integration("members::consensus::upload_waits_for_the_fsync_of_its_frames")),
+    bug("frames-of-closed-stages-taken", "a member stores frames of stages that have ended", Integration("members::copies::frame_that_arrives_after_its_object_was_released_is_not_kept")),
+    bug("late-claim-applies", "a claim of a closed stage is applied", Unit("state", "tests::objects::late_claim_of_an_abandoned_stage_is_rejected")),
+    bug("no-second-look-at-the-stage", "a frame is kept although its stage ended while it was written", Unit("cluster", "store::stage_watch::tests::snapshot_ends_only_the_watches_that_began_before_it")),
+    bug("pins-ignored", "chunks are released although they are still being read", Integration("members::moving::download_completes_although_its_node_drops_the_group")),
+    bug("reads-ask-nobody", "a GET does not ask other members for missing or damaged bytes", Integration("chunks::damaged_chunks_are_read_from_another_member_and_repaired")),
+    bug("recovered-frames-not-judged", "frames that recovery found stay, even if nothing refers to them", Unit("node", "sim_tests::unreferenced_payload_copy_is_not_kept")),
+    bug("released-at-once", "the next sweep releases freed chunks even if they are being read", Integration("chunks::clock_jump_does_not_release_chunks_being_read")),
+    bug("released-by-the-wall-clock", "a leader trusts the wall clock of the node that freed a chunk", Integration("chunks::clock_jump_does_not_release_chunks_being_read")),
+    bug("short-list-not-kept", "a claim does not list missing copies", Unit("state", "tests::members::claim_needs_a_majority_and_lists_the_missing_copies")),
     // Membership changes
-    bug("acknowledged-as-earlier-member", "copies count that a node acknowledged before it left the group and came back", Unit("state::tests::members::acknowledgments_from_before_a_node_left_do_not_count")),
-    bug("admit-without-confirmation", "a learner counts as a member before it has everything", Unit("state::tests::members::replacement_counts_only_once_it_has_every_chunk")),
-    bug("change-over-in-any-term", "what a leader saw of a membership change counts in later terms", Unit("state::tests::members::leader_view_of_the_membership_counts_only_in_its_term")),
-    bug("claim-counts-strangers", "a claim counts copies on nodes that are not members", Unit("state::tests::members::claim_needs_a_majority_and_lists_the_missing_copies")),
-    bug("data-removed-without-asking", "a node deletes its member once the directory names other nodes, without asking the group", Integration("members", "leaving::drained_node_keeps_its_copy_while_the_group_counts_on_it")),
-    bug("learner-counts-as-member", "a claim counts the copy of a learner", Unit("state::tests::members::replacement_counts_only_once_it_has_every_chunk")),
-    bug("openraft-before-the-state", "openraft changes the voters before the state has", Unit("leader::membership::tests::change_that_is_no_longer_wanted_is_undone")),
-    bug("rehosted-votes-at-once", "a member that came back empty votes at once", Integration("members", "coming_back::member_that_rejoins_empty_does_not_elect_a_stale_candidate")),
+    bug("acknowledged-as-earlier-member", "copies count that a node acknowledged before it left the group and came back", Unit("state", "tests::members::acknowledgments_from_before_a_node_left_do_not_count")),
+    bug("admit-without-confirmation", "a learner counts as a member before it has everything", Unit("state", "tests::members::replacement_counts_only_once_it_has_every_chunk")),
+    bug("change-over-in-any-term", "what a leader saw of a membership change counts in later terms", Unit("state", "tests::members::leader_view_of_the_membership_counts_only_in_its_term")),
+    bug("claim-counts-strangers", "a claim counts copies on nodes that are not members", Unit("state", "tests::members::claim_needs_a_majority_and_lists_the_missing_copies")),
+    bug("data-removed-without-asking", "a node deletes its member once the directory names other nodes, without asking the group", Integration("members::leaving::drained_node_keeps_its_copy_while_the_group_counts_on_it")),
+    bug("learner-counts-as-member", "a claim counts the copy of a learner", Unit("state", "tests::members::replacement_counts_only_once_it_has_every_chunk")),
+    bug("openraft-before-the-state", "openraft changes the voters before the state has", Unit("cluster", "leader::membership::tests::change_that_is_no_longer_wanted_is_undone")),
+    bug("rehosted-votes-at-once", "a member that came back empty votes at once", Integration("members::coming_back::member_that_rejoins_empty_does_not_elect_a_stale_candidate")),
     // Disks and damage
-    bug("brought-back-to-any-checkpoint", "a repaired member gets a state that may be older than what it had acknowledged", Integration("scrub", "member_with_a_damaged_log_is_repaired_and_votes_again")),
-    bug("brought-back-with-the-old-vote", "a repaired member keeps the vote that it remembers", Integration("scrub", "member_that_lost_its_vote_continues_in_an_unused_term")),
-    bug("damaged-voter-votes", "a member that lost its newest entries votes before it is repaired", Integration("damage", "only_damage_to_the_latest_vote_makes_a_group_read_only")),
-    bug("enospc-is-success", "a write to a full disk counts as done", Unit("engine::conformance::behaviour::on_native::failed_checkpoint_loses_nothing")),
-    bug("failed-fsync-is-tried-again", "a failed fsync is retried, and the retry is trusted", Unit("log::tests::writing::nothing_is_acknowledged_after_a_failed_write_or_fsync")),
-    bug("misdirected-read-not-noticed", "checksums do not cover the position of a record", Integration("members", "copies::misdirected_read_does_not_return_another_chunk")),
-    bug("records-behind-a-torn-one-believed", "recovery keeps records after a torn one", Unit("log::tests::crashes::torn_tail_spanning_a_segment_roll_leaves_a_prefix")),
-    bug("recovered-tail-not-fsynced", "recovery uses the end of the log without another fsync", Unit("log::tests::crashes::power_cut_at_any_point_of_recovery_loses_nothing")),
-    bug("repair-writes-back-the-bad-copy", "a repair writes this node's own damaged bytes", Integration("members", "copies::repaired_copy_has_the_original_bytes")),
-    bug("repaired-bytes-not-verified", "a member sends bytes for a repair without verifying them", Integration("members", "copies::object_that_is_damaged_on_every_member_is_not_served")),
-    bug("scrubber-believes-without-looking", "the scrubber counts items that it did not read", Integration("scrub", "single_node_reports_damage_and_never_serves_it")),
-    bug("segment-unlinked-too-early", "a log segment is deleted before a checkpoint of the location index", Unit("node::unlink_tests::segment_is_deleted_only_after_no_durable_location_refers_to_it")),
-    bug("truncation-not-recorded", "a truncation is not written to the log", Unit("log::tests::damaging::purge_or_truncation_clears_a_damaged_entry")),
+    bug("brought-back-to-any-checkpoint", "a repaired member gets a state that may be older than what it had acknowledged", Integration("scrub::member_with_a_damaged_log_is_repaired_and_votes_again")),
+    bug("brought-back-with-the-old-vote", "a repaired member keeps the vote that it remembers", Integration("scrub::member_that_lost_its_vote_continues_in_an_unused_term")),
+    bug("damaged-voter-votes", "a member that lost its newest entries votes before it is repaired", Integration("damage::only_damage_to_the_latest_vote_makes_a_group_read_only")),
+    bug("enospc-is-success", "a write to a full disk counts as done", Unit("storage", "engine::conformance::behaviour::on_native::failed_checkpoint_loses_nothing")),
+    bug("failed-fsync-is-tried-again", "a failed fsync is retried, and the retry is trusted", Unit("storage", "log::tests::writing::nothing_is_acknowledged_after_a_failed_write_or_fsync")),
+    bug("misdirected-read-not-noticed", "checksums do not cover the position of a record", Integration("members::copies::misdirected_read_does_not_return_another_chunk")),
+    bug("records-behind-a-torn-one-believed", "recovery keeps records after a torn one", Unit("storage", "log::tests::crashes::torn_tail_spanning_a_segment_roll_leaves_a_prefix")),
+    bug("recovered-tail-not-fsynced", "recovery uses the end of the log without another fsync", Unit("storage", "log::tests::crashes::power_cut_at_any_point_of_recovery_loses_nothing")),
+    bug("repair-writes-back-the-bad-copy", "a repair writes this node's own damaged bytes", Integration("members::copies::repaired_copy_has_the_original_bytes")),
+    bug("repaired-bytes-not-verified", "a member sends bytes for a repair without verifying them", Integration("members::copies::object_that_is_damaged_on_every_member_is_not_served")),
+    bug("scrubber-believes-without-looking", "the scrubber counts items that it did not read", Integration("scrub::single_node_reports_damage_and_never_serves_it")),
+    bug("segment-unlinked-too-early", "a log segment is deleted before a checkpoint of the location index", Unit("node", "unlink_tests::segment_is_deleted_only_after_no_durable_location_refers_to_it")),
+    bug("truncation-not-recorded", "a truncation is not written to the log", Unit("storage", "log::tests::damaging::purge_or_truncation_clears_a_damaged_entry")),
 ];
 
 impl fmt::Display for PlantedBug {
@@ -155,8 +155,8 @@ impl fmt::Display for PlantedBug {
 impl fmt::Display for CaughtBy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Unit(test) => write!(f, "-p minikv-core --lib {test}"),
-            Integration(binary, test) => write!(f, "-p minikv-tests --test {binary} {test}"),
+            Unit(name, test) => write!(f, "-p minikv-{name} --lib {test}"),
+            Integration(test) => write!(f, "-p minikv-tests --test simulation {test}"),
             Simulation(flags) => write!(f, "simulate --mix fixed {flags}"),
         }
     }

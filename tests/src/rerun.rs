@@ -28,6 +28,12 @@ fn verdict(code: Option<i32>, output: &str) -> Verdict {
     }
 }
 
+/// The full name of the calling test, which the test runner gives to its thread.
+pub fn current_test() -> String {
+    let thread = std::thread::current();
+    thread.name().expect("called on a test's thread").to_owned()
+}
+
 /// Passes, skips or fails the calling test.
 pub fn check(ran: io::Result<Output>) {
     let ran = match ran {

@@ -74,10 +74,7 @@ fn harmless(kind: Kind, words: &str) {
 
 /// Messages for an item with a damaged header. If it is not in the location index yet, its location
 /// is unknown.
-const HEADER: [&str; 2] = [
-    "the record header is corrupt",
-    "is missing on this disk",
-];
+const HEADER: [&str; 2] = ["the record header is corrupt", "is missing on this disk"];
 /// Messages for an item with damaged data.
 const BYTES: [&str; 1] = ["data checksum mismatch"];
 
@@ -220,10 +217,7 @@ fn entry(kind: Kind, words: &str) {
         );
         for (question, answer) in &outcome.found.refused {
             assert!(question.starts_with("GET "), "{question}");
-            assert!(
-                answer.ends_with("the record header is corrupt"),
-                "{answer}"
-            );
+            assert!(answer.ends_with("the record header is corrupt"), "{answer}");
         }
     });
     let data: Vec<Spot> = unapplied

@@ -3,19 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
-use std::path::{Path, PathBuf};
 
-/// Collects all files below a directory that have this extension.
-fn files(dir: &Path, end: &str, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(dir).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            files(&path, end, found);
-        } else if path.extension().is_some_and(|there| there == end) {
-            found.push(path);
-        }
-    }
-}
+use crate::repository::{files, root};
 
 /// Every substring between `open` and `close`.
 fn between<'a>(text: &'a str, open: &str, close: char) -> Vec<&'a str> {
@@ -30,9 +19,8 @@ fn between<'a>(text: &'a str, open: &str, close: char) -> Vec<&'a str> {
 
 #[test]
 fn every_link_and_source_file_in_the_manual_exists() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut all = Vec::new();
-    files(&root.join("docs"), "md", &mut all);
+    let root = root();
+    let mut all = files(&root.join("docs"), "md");
     for page in [
         "README.md",
         "ARCHITECTURE.md",
@@ -49,9 +37,10 @@ fn every_link_and_source_file_in_the_manual_exists() {
         let linked = links.map(|link| page.parent().unwrap().join(link.split('#').next().unwrap()));
         let words = text.split(|c: char| c.is_whitespace() || "`()[],;:|".contains(c));
         let sources = words.filter(|word| {
-            ["core/src/", "gateway/src/", "tests/src/", "tests/tests/"]
+            ["core/", "gateway/", "tests/"]
                 .iter()
                 .any(|start| word.starts_with(start))
+                && (word.contains("/src/") || word.contains("/tests/"))
                 && !word.contains(['{', '*', '<'])
         });
         let sources = sources.map(|word| root.join(word.trim_end_matches('.')));
@@ -68,11 +57,8 @@ fn every_link_and_source_file_in_the_manual_exists() {
 /// A defense without a test does not last.
 #[test]
 fn every_test_named_on_the_threats_page_exists() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut sources = Vec::new();
-    for part in ["core/src", "gateway", "net", "tests/tests"] {
-        files(&root.join(part), "rs", &mut sources);
-    }
+    let root = root();
+    let sources = files(&root, "rs");
     let code: String = sources
         .iter()
         .map(|file| fs::read_to_string(file).unwrap())

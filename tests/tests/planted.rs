@@ -35,14 +35,13 @@ fn planted_in(text: &str) -> impl Iterator<Item = String> {
 #[test]
 fn every_test_that_the_table_names_exists() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let unit = sources(&package.join("../core/src"));
-    let integration = sources(&package.join("tests"));
     for bug in planted::ALL {
-        let (text, test) = match bug.caught_by {
-            CaughtBy::Unit(test) => (&unit, test),
-            CaughtBy::Integration(_, test) => (&integration, test),
+        let (dir, test) = match bug.caught_by {
+            CaughtBy::Unit(name, test) => (format!("../core/{name}/src"), test),
+            CaughtBy::Integration(test) => ("tests".to_owned(), test),
             CaughtBy::Simulation(_) => continue,
         };
+        let text = sources(&package.join(dir));
         let name = test.rsplit("::").next().unwrap();
         let is_defined = ['(', '<']
             .iter()
@@ -53,12 +52,12 @@ fn every_test_that_the_table_names_exists() {
 
 #[test]
 fn table_matches_the_planted_bugs_in_the_core() {
-    let core = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/src");
+    let core = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core");
     let mut in_core = BTreeSet::new();
     for entry in fs::read_dir(core).unwrap() {
         let path = entry.unwrap().path();
-        // Not core/src/planted.rs, which has examples.
-        if path.is_dir() {
+        // `base` defines the macro and has only examples.
+        if !path.ends_with("base") {
             in_core.extend(planted_in(&sources(&path)));
         }
     }
@@ -67,5 +66,5 @@ fn table_matches_the_planted_bugs_in_the_core() {
     let missing: Vec<_> = in_core.difference(&in_table).collect();
     let unknown: Vec<_> = in_table.difference(&in_core).collect();
     assert!(missing.is_empty(), "tests/src/planted.rs lacks {missing:?}");
-    assert!(unknown.is_empty(), "nothing in core/src plants {unknown:?}");
+    assert!(unknown.is_empty(), "nothing in core plants {unknown:?}");
 }

@@ -71,7 +71,9 @@ async fn while_one_group_hears_late<T>(
     let meanwhile = async {
         let is_held = || steps.kept(hold) > 0;
         let soon = Duration::from_secs(5);
-        world.until("the message to one group is held", soon, is_held).await;
+        world
+            .until("the message to one group is held", soon, is_held)
+            .await;
         meanwhile.await;
         for (from, to, message) in steps.release(hold) {
             world.net.deliver(from, to, message);

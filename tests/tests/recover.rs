@@ -156,7 +156,11 @@ fn lost_entry_is_reported_and_never_confused_with_later_ones() {
     let known = told.lost.iter().filter_map(|entry| entry.what.as_deref());
     let known: Vec<&str> = known.collect();
     assert!(known.contains(&"put b/behind-chunked"), "{known:?}");
-    assert_eq!(run(&disk, false).unwrap(), told, "the dry run changed something");
+    assert_eq!(
+        run(&disk, false).unwrap(),
+        told,
+        "the dry run changed something"
+    );
 
     let done = run(&disk, true).unwrap();
     assert_eq!((done.accepted, done.incarnation), (true, 2));

@@ -6,6 +6,8 @@
 //! must. GET returns as many bytes as the last PUT sent, so that readers get the length they
 //! expect.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
 use bytes::Bytes;
 use futures::StreamExt;
 use hyper::server::conn::http1;
@@ -14,7 +16,6 @@ use md5::{Digest, Md5};
 use s3s::dto::*;
 use s3s::service::S3ServiceBuilder;
 use s3s::{S3, S3Request, S3Response, S3Result, auth::SimpleAuth, s3_error};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

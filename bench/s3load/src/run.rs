@@ -1,15 +1,16 @@
 //! One run: preloads objects, starts the workers, and measures the server's CPU, memory and disk
 //! use from the end of the warm-up to the last response.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
 use crate::args::Op;
 use crate::client::{Call, Client, Failure, Keep};
 use crate::payload::Payloads;
 use crate::procfs;
 use crate::stats::{Json, Stats, quantile_ms};
 use crate::worker::{Shared, Worker};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
 
 async fn preload(shared: &Arc<Shared>) -> Result<f64, String> {
     let start = Instant::now();

@@ -1,13 +1,14 @@
 //! One worker: runs operations sequentially on its own connection and records statistics.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
 use crate::args::{Args, ListFrom, Op};
 use crate::client::{Answer, Call, Client, Failure, Keep, TwoPart, xml_text};
 use crate::payload::{self, Payloads};
 use crate::sigv4;
 use crate::stats::Stats;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
 
 /// State shared by all workers of a run.
 pub struct Shared {
@@ -220,7 +221,9 @@ impl Worker {
         let end = self.shared.deadline.unwrap_or(opened);
         tokio::time::sleep_until(end.into()).await;
         if !self.client.is_open() {
-            return Err(Failure::Transport("the server closed the idle connection".into()));
+            return Err(Failure::Transport(
+                "the server closed the idle connection".into(),
+            ));
         }
         Ok(0)
     }

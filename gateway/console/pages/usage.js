@@ -14,7 +14,7 @@ import { Bar, Empty, Failure, Field, Form, Head, Icon, Loading, tell, useLoad, u
 // ---- quotas ----
 
 /**
- * The object limit implied by a quota that sets only a size. Must match core/src/types/quota.rs.
+ * The object limit implied by a quota that sets only a size. Must match core/base/src/types/quota.rs.
  *
  * @param {number} size
  */

@@ -14,7 +14,7 @@ const DIR: &str = "APART_DIR";
 
 /// In the isolated process, returns the small file system. Otherwise starts that process, and
 /// returns `None` once it has passed.
-pub fn apart(test: &str) -> Option<PathBuf> {
+pub fn apart() -> Option<PathBuf> {
     if let Some(dir) = std::env::var_os(DIR) {
         let devices = std::fs::read_to_string("/proc/self/net/dev").unwrap();
         let others = devices.lines().skip(2).find(|line| !line.contains("lo:"));
@@ -29,7 +29,7 @@ pub fn apart(test: &str) -> Option<PathBuf> {
         .args(["--mount", "--net", "sh", "-c", &script, "sh"])
         .arg(dir.path())
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", test, "--nocapture"])
+        .args(["--exact", &rerun::current_test(), "--nocapture"])
         .env(DIR, dir.path())
         .output();
     rerun::check(ran);

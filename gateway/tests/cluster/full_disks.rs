@@ -61,8 +61,7 @@ async fn until(
 /// The leader's disk fills up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_full_disk_does_not_stop_the_cluster() {
-    let test = "full_disks::one_full_disk_does_not_stop_the_cluster";
-    let Some(small) = apart(test) else { return };
+    let Some(small) = apart() else { return };
     let mut cluster = start(&small, &[0]).await;
     let load = Load::begin(&cluster).await;
     let fills = async {
@@ -85,8 +84,7 @@ async fn one_full_disk_does_not_stop_the_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_full_disks_reject_uploads_but_allow_reads_and_deletes() {
-    let test = "full_disks::two_full_disks_reject_uploads_but_allow_reads_and_deletes";
-    let Some(small) = apart(test) else { return };
+    let Some(small) = apart() else { return };
     let (ok, full) = (StatusCode::OK, StatusCode::INSUFFICIENT_STORAGE);
     let cluster = start(&small, &[1, 2]).await;
     let known = Known::default();
@@ -114,7 +112,9 @@ async fn two_full_disks_reject_uploads_but_allow_reads_and_deletes() {
 
     std::fs::remove_file(filler).unwrap();
     let back = until(ok, &[full], async || put(0, "large", 3_000_000).await).await;
-    println!("two full disks: 507 after {noticed:.1?}; uploads resume {back:.1?} after space is freed");
+    println!(
+        "two full disks: 507 after {noticed:.1?}; uploads resume {back:.1?} after space is freed"
+    );
     cluster.equal().await;
     for node in 0..3 {
         verify(&known, cluster.server(node)).await;

@@ -49,8 +49,7 @@ fn gateways(server: &Server) -> usize {
 
 /// A gateway runs next to the application. Nodes fail, and the gateway may restart at any time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gateway_serves_and_restarts_while_any_node_is_offline()
- {
+async fn gateway_serves_and_restarts_while_any_node_is_offline() {
     let mut cluster = Cluster::start().await;
     let known = Known::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();

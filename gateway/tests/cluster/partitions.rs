@@ -104,8 +104,7 @@ const OTHERS: [Fault; 4] = [
 /// side returns 503 and no stale data. After healing, every node has everything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn isolated_node_serves_no_stale_data_and_the_majority_continues() {
-    let test = "partitions::isolated_node_serves_no_stale_data_and_the_majority_continues";
-    let Some(dir) = apart(test) else { return };
+    let Some(dir) = apart() else { return };
     let network = Network::new(&dir);
     let hosts = network.clone();
     let cluster = Cluster::start_with(move |node, data_dir| hosts.setup(node, data_dir)).await;
@@ -152,7 +151,10 @@ async fn endure(fault: &Fault, network: &Network, cluster: &Cluster, load: &Load
     for (node, seen) in seen.iter().enumerate() {
         match fault.leader {
             Leader::Refuses if node == leader => {
-                assert!(seen.gap > alone, "the isolated leader kept serving: {seen:?}");
+                assert!(
+                    seen.gap > alone,
+                    "the isolated leader kept serving: {seen:?}"
+                );
             }
             Leader::Struggles if node == leader => {}
             _ => assert!(seen.gap < GOES_ON, "node {node}: {seen:?}"),

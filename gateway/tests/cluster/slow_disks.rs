@@ -108,7 +108,10 @@ async fn slow_disks_slow_writes_but_cause_no_election_storm() {
         println!(
             "fsyncs of {fsync:?}: PUT {put:.0?}, GET {get:.0?}, {elections} elections, {seen:.1?}"
         );
-        assert!(put >= fsync, "a PUT was acknowledged before its fsync: {put:?}");
+        assert!(
+            put >= fsync,
+            "a PUT was acknowledged before its fsync: {put:?}"
+        );
         let status = cluster.status();
         let groups = status["groups"].as_array().unwrap();
         // A busy machine may cause one in each group.

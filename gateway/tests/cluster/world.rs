@@ -143,7 +143,10 @@ impl Cluster {
             if !groups.is_empty() && groups.iter().all(is_whole) {
                 return;
             }
-            assert!(Instant::now() < deadline, "groups are still moving: {status:#}");
+            assert!(
+                Instant::now() < deadline,
+                "groups are still moving: {status:#}"
+            );
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }

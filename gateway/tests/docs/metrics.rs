@@ -1,10 +1,8 @@
 //! `docs/metrics.md`: every metric, by topic.
 
-#[path = "../process/metrics.rs"]
-mod scrape;
-
 use scrape::Metric;
 
+use crate::process::metrics as scrape;
 use crate::process::{Server, ok};
 
 const HEAD: &str = "\

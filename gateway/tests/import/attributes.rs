@@ -4,9 +4,9 @@
 use http::Method;
 use serde_json::Value;
 
+use crate::import::relay::{Action, Relay, fail};
+use crate::import::world::{Store, answers};
 use crate::process::text;
-use crate::relay::{Action, Relay, fail};
-use crate::world::{Store, answers};
 
 const LOCK: [(&str, &str); 1] = [("x-amz-bucket-object-lock-enabled", "true")];
 

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use http::Method;
 
+use crate::import::world::{Store, answers};
 use crate::process::text;
-use crate::world::{Store, answers};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn second_import_copies_only_changes() {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use http::{HeaderMap, Method};
 
-use crate::relay::{Action, Relay, fail};
-use crate::world::{Store, answers};
+use crate::import::relay::{Action, Relay, fail};
+use crate::import::world::{Store, answers};
 
 /// Headers that describe the response or the store, not the object.
 const OF_THE_ANSWER: [&str; 10] = [

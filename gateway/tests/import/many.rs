@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::world::{Store, answers};
+use crate::import::world::{Store, answers};
 
 const PAGE: u64 = 1_000;
 

@@ -3,9 +3,9 @@
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use crate::import::relay::{Action, Relay, fail, quick_faults};
+use crate::import::world::{Store, answers};
 use crate::process::text;
-use crate::relay::{Action, Relay, fail, quick_faults};
-use crate::world::{Store, answers};
 
 /// Runs the commands at the same time. All must succeed.
 fn run_all(commands: Vec<Command>) {

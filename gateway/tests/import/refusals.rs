@@ -1,7 +1,7 @@
 //! A failing import reports what is wrong, why, and the command that fixes it.
 
+use crate::import::world::Store;
 use crate::process::{minikv, text};
-use crate::world::Store;
 
 /// Exit code and message of an import that fails.
 fn fails(mut import: std::process::Command) -> (i32, String) {

@@ -6,8 +6,8 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use crate::import::world::{Store, answers};
 use crate::process::text;
-use crate::world::{Store, answers};
 
 /// A store with one bucket, `box`, that has a policy and supports only ListObjectsV2, GET and HEAD.
 struct Strange {

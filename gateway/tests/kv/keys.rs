@@ -285,7 +285,10 @@ fn key_with_a_ttl_expires_unless_renewed() {
     let late = world.ask("PATCH", lock, &[], b"");
     assert_eq!((late.status, &*late.code()), (404, "NoSuchKey"));
     let next = world.ask("PUT", lock, &free, b"you");
-    assert!(next.revision() > taken.revision(), "the fencing token increases");
+    assert!(
+        next.revision() > taken.revision(),
+        "the fencing token increases"
+    );
 
     for (method, path) in [("PUT", "?ttl=30"), ("PATCH", "?ttl=soon"), ("PATCH", "")] {
         let refused = world.ask(method, &format!("/kv/v1/kv/lock{path}"), &[], b"");

@@ -7,7 +7,11 @@
     reason = "a real process lives in real time"
 )]
 
+pub mod damage;
 pub mod five_nodes;
+pub mod golden;
+pub mod metrics;
+pub mod signed;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

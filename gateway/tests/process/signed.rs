@@ -9,7 +9,7 @@ use minikv::object::etag::hex;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use super::process::{Server, http, ok};
+use super::{Server, http, ok};
 
 /// An access key and its secret.
 #[derive(Clone, Debug)]

@@ -9,8 +9,8 @@ use minikv::object::etag::hex;
 use minikv_core::env::clock;
 use sha2::{Digest, Sha256};
 
-use crate::client::{Reply, send};
-use crate::world::{ACCESS_KEY, SECRET_KEY, World};
+use crate::wire::client::{Reply, send};
+use crate::wire::world::{ACCESS_KEY, SECRET_KEY, World};
 
 async fn sts(world: &World, action: &str, secret: &str, body_sent: Option<&str>) -> Reply {
     let body = format!("Action={action}&Version=2011-06-15");

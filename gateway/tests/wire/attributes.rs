@@ -2,7 +2,7 @@
 
 use minikv::object::checksum::Algorithm;
 
-use crate::world::{Reply, World, checksum, noise};
+use crate::wire::world::{Reply, World, checksum, noise};
 
 const ALL: &str = "ETag,Checksum,ObjectParts,StorageClass,ObjectSize";
 

@@ -1,9 +1,10 @@
 //! Bad input: each request gets S3's error and changes nothing.
 
-use crate::world::{Payload, World, noise, send};
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use minikv::object::checksum::Algorithm;
+
+use crate::wire::world::{Payload, World, noise, send};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unsigned_requests_are_denied() {

@@ -1,6 +1,6 @@
 //! XML bodies as people save and type them.
 
-use crate::world::World;
+use crate::wire::world::World;
 
 const CORS: &str = "<?xml version=“1.0” encoding=\"UTF-16\"?>\n<CORSConfiguration>\n  <CORSRule>\n    <AllowedOrigin> https://example.org </AllowedOrigin>\n    <AllowedMethod>GET</AllowedMethod>\n    <MaxAgeSeconds>\"2000\"</MaxAgeSeconds>\n  </CORSRule>\n</CORSConfiguration>\n";
 

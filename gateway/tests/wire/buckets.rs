@@ -3,7 +3,7 @@
 use minikv::object::checksum::Algorithm;
 use minikv::s3::service::S3Options;
 
-use crate::world::{Call, Payload, World};
+use crate::wire::world::{Call, Payload, World};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bucket_is_created_found_and_deleted() {

@@ -1,7 +1,8 @@
 //! Checksums: a client's checksum is verified, stored, and returned.
 
-use crate::world::{Payload, World, checksum, md5_base64, noise};
 use minikv::object::checksum::Algorithm;
+
+use crate::wire::world::{Payload, World, checksum, md5_base64, noise};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn correct_checksum_is_stored_and_returned() {
@@ -162,7 +163,7 @@ async fn wrong_checksum_stores_nothing() {
                 let mut changed = frames[data].to_vec();
                 *changed.last_mut().unwrap() ^= 1;
                 frames[data] = changed.into();
-                let reply = crate::world::send(&world, request, frames).await;
+                let reply = crate::wire::world::send(&world, request, frames).await;
                 let code = if matches!(payload, Payload::UnsignedChunksTrailer(_)) {
                     (400, "BadDigest")
                 } else {
@@ -201,12 +202,12 @@ async fn body_must_match_its_signed_hash() {
         let (request, _) = world.put("/bucket/key").body(noise(size)).build();
         let mut other = noise(size).to_vec();
         other[size / 2] ^= 1;
-        let reply = crate::world::send(&world, request, vec![other.into()]).await;
+        let reply = crate::wire::world::send(&world, request, vec![other.into()]).await;
         reply.refused(400, "XAmzContentSHA256Mismatch");
         world.expect_absent("/bucket/key").await;
     }
     let (request, _) = world.put("/new-bucket").body("").build();
-    let reply = crate::world::send(&world, request, vec!["<x/>".into()]).await;
+    let reply = crate::wire::world::send(&world, request, vec!["<x/>".into()]).await;
     assert_eq!(reply.status, 400);
     world.stop().await;
 }

@@ -16,7 +16,7 @@ use minikv::s3::ApiName;
 use minikv_core::env::clock;
 use sha2::{Digest, Sha256};
 
-use crate::world::{ACCESS_KEY, SECRET_KEY, World};
+use crate::wire::world::{ACCESS_KEY, SECRET_KEY, World};
 
 /// How a body is signed and framed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,11 +1,6 @@
 //! Five server processes, and a gateway in the test's own process. Only with `MINIKV_TEST_FIVE_NODES`.
 //!
 //! Elsewhere: starting the five nodes (`process/five_nodes.rs`).
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "a real network"
-)]
 
 use std::sync::Arc;
 use std::time::Duration;

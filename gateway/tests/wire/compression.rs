@@ -8,8 +8,8 @@ use minikv::object::etag::multipart_etag;
 use minikv::ops::{get_bucket_compression, put_bucket_compression};
 use minikv::tenancy::bucket::BucketRef;
 
-use crate::encryption::{Kind, reading, writing};
-use crate::world::{ACCESS_KEY, Payload, Reply, World, checksum, md5_hex, noise};
+use crate::wire::encryption::{Kind, reading, writing};
+use crate::wire::world::{ACCESS_KEY, Payload, Reply, World, checksum, md5_hex, noise};
 
 const MIN: usize = 5 << 20;
 const CODECS: [Codec; 2] = [Codec::Lz4, Codec::Zstd];
@@ -157,7 +157,10 @@ async fn checksums_of_compressed_objects_cover_the_plain_bytes() {
         );
         let wrong = world
             .put("/bucket/wrong")
-            .with("content-md5", crate::world::md5_base64(b"something else"))
+            .with(
+                "content-md5",
+                crate::wire::world::md5_base64(b"something else"),
+            )
             .body(body);
         wrong.send().await.refused(400, "BadDigest");
         world.expect_absent("/bucket/wrong").await;

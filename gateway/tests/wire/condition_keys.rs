@@ -10,8 +10,8 @@ use minikv::object::dates;
 use minikv_core::env::clock;
 use serde_json::{Value, json};
 
-use crate::encryption::{self, writing};
-use crate::world::{Call, Payload, World};
+use crate::wire::encryption::{self, writing};
+use crate::wire::world::{Call, Payload, World};
 
 const ALICE: (&str, &str) = ("ALICE", "a-users-secret");
 

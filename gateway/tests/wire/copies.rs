@@ -1,7 +1,8 @@
 //! Copies.
 
-use crate::world::{World, checksum, md5_hex, noise};
 use minikv::object::checksum::Algorithm;
+
+use crate::wire::world::{World, checksum, md5_hex, noise};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copy_is_the_same_object_under_another_name() {

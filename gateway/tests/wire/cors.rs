@@ -1,10 +1,9 @@
 //! CORS.
 
 use http::Method;
-
 use minikv::s3::service::S3Options;
 
-use crate::world::{Call, Payload, World};
+use crate::wire::world::{Call, Payload, World};
 
 const RULES: &str = "<CORSConfiguration>\
     <CORSRule><ID>app</ID><AllowedOrigin>https://*.app.test</AllowedOrigin><AllowedMethod>GET</AllowedMethod><AllowedMethod>PUT</AllowedMethod>\

@@ -1,7 +1,7 @@
 //! SSE-C: the client has the key.
 
-use crate::encryption::{Kind, copying, expect, reading, store, writing};
-use crate::world::{World, noise};
+use crate::wire::encryption::{Kind, copying, expect, reading, store, writing};
+use crate::wire::world::{World, noise};
 
 /// An SSE-C object cannot be read without its key, or with another one.
 #[tokio::test(flavor = "multi_thread")]

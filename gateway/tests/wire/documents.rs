@@ -7,7 +7,7 @@
 
 use http::Method;
 
-use crate::world::*;
+use crate::wire::world::*;
 
 /// Elements that differ in each run.
 const PASSING: [(&str, &str); 14] = [

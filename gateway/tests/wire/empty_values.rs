@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use minikv::s3::inputs::{Empty, HEADERS, PARAMETERS};
 
-use crate::world::*;
+use crate::wire::world::*;
 
 /// An object's headers, without those that differ between responses.
 async fn shown(world: &World, uri: &str) -> BTreeMap<String, Vec<u8>> {

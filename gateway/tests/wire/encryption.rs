@@ -1,8 +1,4 @@
 //! Server-side encryption: SSE-S3, SSE-KMS with the key ring, SSE-C.
-#![allow(
-    clippy::disallowed_methods,
-    reason = "it reads the files of a real disk"
-)]
 
 use std::path::Path;
 
@@ -11,7 +7,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use minikv::object::etag::multipart_etag;
 
-use crate::world::{Call, Reply, World, md5_base64, md5_hex, noise};
+use crate::wire::world::{Call, Reply, World, md5_base64, md5_hex, noise};
 
 const MIN: usize = 5 << 20;
 
@@ -184,7 +180,7 @@ async fn checksums_cover_the_plain_bytes() {
     let body = noise(2_000_003);
     let algorithm = minikv::object::checksum::Algorithm::Crc32;
     let put = writing(world.put("/bucket/key"), Kind::S3)
-        .payload(crate::world::Payload::SignedChunksTrailer(algorithm))
+        .payload(crate::wire::world::Payload::SignedChunksTrailer(algorithm))
         .body(body.clone())
         .send()
         .await;
@@ -196,7 +192,7 @@ async fn checksums_cover_the_plain_bytes() {
         .await;
     assert_eq!(
         head.header("x-amz-checksum-crc32"),
-        crate::world::checksum(algorithm, &body)
+        crate::wire::world::checksum(algorithm, &body)
     );
     let wrong = writing(world.put("/bucket/wrong"), Kind::S3)
         .with("content-md5", md5_base64(b"something else"))

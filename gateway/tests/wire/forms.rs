@@ -423,7 +423,7 @@ async fn truncated_form_stores_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn form_can_set_object_lock() {
     let world = World::with_bucket().await;
-    let md5 = crate::world::md5_base64(b"picture");
+    let md5 = crate::wire::world::md5_base64(b"picture");
     let date = "2099-01-01T00:00:00.000Z";
     let fields = [
         ("x-amz-object-lock-mode", "GOVERNANCE"),

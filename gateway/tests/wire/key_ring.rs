@@ -1,16 +1,12 @@
 //! The key ring: rotation, missing keys, and changes to its file.
-#![allow(
-    clippy::disallowed_methods,
-    reason = "the test changes a real file and waits on the real clock"
-)]
 
 use std::time::Duration;
 
 use minikv::object::encryption::ring::KeyRing;
 use minikv::serve::keyring::{self, new_key};
 
-use crate::encryption::{Kind, expect, store, writing};
-use crate::world::{World, noise};
+use crate::wire::encryption::{Kind, expect, store, writing};
+use crate::wire::world::{World, noise};
 
 fn rotated(ring: &KeyRing, name: &str) -> KeyRing {
     let mut ring = ring.clone();

@@ -6,7 +6,7 @@ use minikv::auth::principal::Principal;
 use minikv::object::dates;
 use minikv_core::env::clock;
 
-use crate::world::{Reply, World, noise};
+use crate::wire::world::{Reply, World, noise};
 
 const DAY: Duration = Duration::from_secs(1);
 

@@ -1,6 +1,6 @@
 //! Listings.
 
-use crate::world::World;
+use crate::wire::world::World;
 
 async fn filled(keys: &[&str]) -> World {
     let world = World::with_bucket().await;

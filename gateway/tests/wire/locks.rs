@@ -5,7 +5,7 @@ use std::time::Duration;
 use minikv::object::dates;
 use minikv_core::env::clock;
 
-use crate::world::{Reply, World, md5_base64, noise};
+use crate::wire::world::{Reply, World, md5_base64, noise};
 
 const MODE: &str = "x-amz-object-lock-mode";
 const UNTIL: &str = "x-amz-object-lock-retain-until-date";
@@ -500,7 +500,7 @@ async fn invalid_locks_are_rejected_and_store_nothing() {
             .contains("Content-MD5 OR x-amz-checksum-")
     );
     world.expect_absent("/locked/k").await;
-    let sum = crate::world::checksum(minikv::object::checksum::Algorithm::Crc32, b"data");
+    let sum = crate::wire::world::checksum(minikv::object::checksum::Algorithm::Crc32, b"data");
     let summed = world
         .put("/locked/sum")
         .with(HOLD, "ON")

@@ -7,7 +7,7 @@ use minikv::object::requester::Requester;
 use minikv::ops::{WatchObjects, watch_objects};
 use minikv::tenancy::bucket::BucketRef;
 
-use crate::world::{ACCESS_KEY, Payload, World};
+use crate::wire::world::{ACCESS_KEY, Payload, World};
 
 /// `mc admin` and `mc support` expect JSON, and must never get a missing-bucket error.
 #[tokio::test(flavor = "multi_thread")]

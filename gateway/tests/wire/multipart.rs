@@ -1,9 +1,10 @@
 //! Multipart uploads.
 
-use crate::world::{Payload, World, checksum, md5_hex, noise};
 use bytes::Bytes;
 use minikv::object::checksum::{Algorithm, Kind, of_parts};
 use minikv::object::etag::multipart_etag;
+
+use crate::wire::world::{Payload, World, checksum, md5_hex, noise};
 
 const MIN: usize = 5 << 20;
 
@@ -153,7 +154,10 @@ async fn complete_may_be_repeated() {
         .body(list(&[(1, other)]))
         .send()
         .await;
-    assert_eq!(other.status, 404, "a different part list is a different request");
+    assert_eq!(
+        other.status, 404,
+        "a different part list is a different request"
+    );
     let late = world
         .put(&format!("/bucket/key?partNumber=1&uploadId={upload}"))
         .body("x")

@@ -1,7 +1,8 @@
 //! Objects: writing, reading, deleting.
 
-use crate::world::{Payload, World, md5_hex, noise};
 use minikv::object::checksum::Algorithm;
+
+use crate::wire::world::{Payload, World, md5_hex, noise};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_of_every_size_round_trip() {
@@ -218,7 +219,7 @@ async fn any_utf8_key_up_to_1024_bytes_is_valid() {
         .refused(400, "KeyTooLongError");
     let (mut request, body) = world.put("/bucket/a").body("x").build();
     *request.uri_mut() = "/bucket/a%ffb".parse().unwrap();
-    crate::world::send(&world, request, body)
+    crate::wire::world::send(&world, request, body)
         .await
         .refused(400, "InvalidURI");
     world.stop().await;
@@ -542,7 +543,7 @@ async fn delete_objects_removes_many_keys_in_one_call() {
         world.store(&format!("/bucket/{key}"), "x").await;
     }
     let body = "<Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Object><Key>a</Key></Object><Object><Key>c d</Key></Object><Object><Key>never</Key></Object></Delete>";
-    let crc32 = crate::world::checksum(Algorithm::Crc32, body.as_bytes());
+    let crc32 = crate::wire::world::checksum(Algorithm::Crc32, body.as_bytes());
     // SDKs send a CRC32 and no Content-MD5.
     let reply = world
         .post("/bucket?delete")
@@ -559,7 +560,10 @@ async fn delete_objects_removes_many_keys_in_one_call() {
     let quiet = "<Delete><Quiet>true</Quiet><Object><Key>b</Key></Object></Delete>";
     let reply = world
         .post("/bucket?delete")
-        .with("content-md5", crate::world::md5_base64(quiet.as_bytes()))
+        .with(
+            "content-md5",
+            crate::wire::world::md5_base64(quiet.as_bytes()),
+        )
         .body(quiet)
         .send()
         .await;
@@ -670,7 +674,7 @@ async fn headers_are_returned_in_the_encoding_they_were_sent_in() {
     );
     let put = world
         .put("/bucket/k")
-        .payload(crate::world::Payload::Anonymous);
+        .payload(crate::wire::world::Payload::Anonymous);
     let put = put.with("x-amz-meta-a", b"\xe4");
     let put = sent
         .iter()

@@ -1,10 +1,9 @@
 //! Every S3 operation responds as documented in docs/s3.md.
 
 use http::Method;
-
 use minikv::auth::principal::Principal;
 
-use crate::world::*;
+use crate::wire::world::*;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Answer {

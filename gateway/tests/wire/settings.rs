@@ -1,7 +1,7 @@
 //! Settings that minikv does not support. Terraform, mc and backup tools accept only these exact
 //! error codes.
 
-use crate::world::World;
+use crate::wire::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unset_configuration_is_reported_as_in_s3() {

@@ -8,7 +8,7 @@ use minikv::object::dates;
 use minikv::s3::service::S3Options;
 use minikv_core::env::clock;
 
-use crate::world::*;
+use crate::wire::world::*;
 
 const HOST: &str = "127.0.0.1:9000";
 
@@ -243,7 +243,7 @@ async fn both_versions_in_one_request_are_rejected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn binary_header_values_cause_no_server_error() {
     let world = World::with_bucket().await;
-    for name in crate::bad_input::PARSED {
+    for name in crate::wire::bad_input::PARSED {
         for method in [Method::GET, Method::PUT, Method::DELETE] {
             let call = draft(method, "/bucket/key").with(name, b"\xff\xfe");
             let reply = call.send(&world).await;

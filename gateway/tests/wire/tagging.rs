@@ -1,6 +1,6 @@
 //! Tags of objects and buckets.
 
-use crate::world::{Reply, World, noise};
+use crate::wire::world::{Reply, World, noise};
 
 fn xml(tags: &[(&str, &str)]) -> String {
     let tags: String = tags

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::world::{World, noise};
+use crate::wire::world::{World, noise};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn write_creates_a_version_and_delete_creates_a_marker() {

@@ -17,9 +17,9 @@ use minikv_core::ids::TenantId;
 use minikv_core::kv::lifecycle::LifecycleCounts;
 use minikv_core::node::{Limits, Node, NodeOptions};
 
-pub use crate::client::*;
-use crate::cluster::GatewayCluster;
 use crate::process::five_nodes;
+pub use crate::wire::client::*;
+use crate::wire::cluster::GatewayCluster;
 
 pub const ACCESS_KEY: &str = "AKTEST";
 pub const SECRET_KEY: &str = "secret/of+the=test";

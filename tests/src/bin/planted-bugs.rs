@@ -17,8 +17,8 @@ use minikv_tests::planted_check::{Run, verdict};
 
 /// The directory of minikv-tests.
 const PACKAGE: &str = env!("CARGO_MANIFEST_DIR");
-/// The name under which cargo reports the unit tests of the core.
-const CORE: &str = "minikv_core";
+/// The integration test binary of minikv-tests.
+const INTEGRATION: &str = "simulation";
 
 /// Checks that the test of each planted bug passes without the bug and fails with it.
 #[derive(Debug, Parser)]
@@ -117,21 +117,29 @@ struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     fn build(arguments: &'a Arguments, needed: &[&CaughtBy]) -> Result<Runner<'a>, String> {
-        let (mut unit, mut simulation, mut binaries) = (false, false, BTreeSet::new());
+        let (mut packages, mut integration, mut simulation) = (BTreeSet::new(), false, false);
         for caught_by in needed {
             match caught_by {
-                CaughtBy::Unit(_) => unit = true,
-                CaughtBy::Integration(binary, _) => _ = binaries.insert(*binary),
+                CaughtBy::Unit(name, _) => _ = packages.insert(format!("--package=minikv-{name}")),
+                CaughtBy::Integration(_) => integration = true,
                 CaughtBy::Simulation(_) => simulation = true,
             }
         }
         let (mut tests, mut programs) = (BTreeMap::new(), BTreeMap::new());
-        if unit {
-            tests = cargo(&["test", "--no-run", "-p", "minikv-core", "--lib"], true)?;
+        if !packages.is_empty() {
+            let mut command = vec!["test", "--no-run", "--lib"];
+            command.extend(packages.iter().map(String::as_str));
+            tests = cargo(&command, true)?;
         }
-        if !binaries.is_empty() {
-            let mut command = vec!["test", "--no-run", "-p", "minikv-tests"];
-            command.extend(binaries.iter().flat_map(|binary| ["--test", binary]));
+        if integration {
+            let command = [
+                "test",
+                "--no-run",
+                "-p",
+                "minikv-tests",
+                "--test",
+                INTEGRATION,
+            ];
             tests.extend(cargo(&command, true)?);
         }
         if simulation {
@@ -149,13 +157,15 @@ impl<'a> Runner<'a> {
     /// Prints one line. Returns whether the bug was caught.
     fn print_check(&self, bug: &PlantedBug) -> bool {
         let began = Instant::now();
-        let by_test = |binary, test| {
-            let run = |bug| self.test(binary, test, bug);
+        let by_test = |binary: &str, package: &str, test| {
+            let run = |bug| self.test(binary, package, test, bug);
             verdict(run(None)?, run(Some(bug.name))?).map(|()| String::new())
         };
         let checked = match bug.caught_by {
-            CaughtBy::Unit(test) => by_test(CORE, test),
-            CaughtBy::Integration(binary, test) => by_test(binary, test),
+            CaughtBy::Unit(name, test) => {
+                by_test(&format!("minikv_{name}"), &format!("../core/{name}"), test)
+            }
+            CaughtBy::Integration(test) => by_test(INTEGRATION, ".", test),
             CaughtBy::Simulation(flags) => {
                 match self.first_failing_seed(bug, &format!("--mix fixed {flags}")) {
                     Ok(Some(seed)) => Ok(format!(", seed {seed}")),
@@ -204,10 +214,15 @@ impl<'a> Runner<'a> {
         output(command.args(flags.split_whitespace()), Run::of_seed)
     }
 
-    fn test(&self, binary: &str, test: &str, bug: Option<&str>) -> Result<Run, String> {
+    fn test(
+        &self,
+        binary: &str,
+        package: &str,
+        test: &str,
+        bug: Option<&str>,
+    ) -> Result<Run, String> {
         let program = self.tests.get(binary);
         let program = program.ok_or_else(|| format!("cargo did not build {binary}"))?;
-        let package = if binary == CORE { "../core" } else { "." };
         let mut command = self.command(program, bug);
         command
             .args(["--exact", test, "--include-ignored"])

@@ -24,7 +24,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const EXAMPLES: &str = "Examples:
   simulate --seeds 100 --jobs 2 --twice-every 50
   simulate --from 1001 --minutes 90 --jobs 2
-  simulate --from 252 --seeds 1 --trace --log minikv_core=debug
+  simulate --from 252 --seeds 1 --trace --log minikv=debug
   simulate --mix fixed --faults membership,kill,power --clients objects --nodes 5";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -359,7 +359,10 @@ fn all(arguments: &Arguments) -> ExitCode {
             if !ran.failure.is_empty() {
                 total.failed.push(seed);
                 println!("{}", ran.failure);
-                println!("FAILED seed {seed}; to reproduce: {}", replay(arguments, seed));
+                println!(
+                    "FAILED seed {seed}; to reproduce: {}",
+                    replay(arguments, seed)
+                );
                 if arguments.first {
                     stop.store(true, Ordering::Relaxed);
                 }

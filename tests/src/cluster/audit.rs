@@ -61,7 +61,8 @@ impl Simulation {
                 Ok::<_, KvError>(broken)
             });
             let looked = looked.await.map_err(|_| "a node crashed unexpectedly")?;
-            let broken = looked.map_err(|error| format!("node {node} failed to count usage: {error}"))?;
+            let broken =
+                looked.map_err(|error| format!("node {node} failed to count usage: {error}"))?;
             self.outcome.broken.extend(broken);
         }
         Ok(())

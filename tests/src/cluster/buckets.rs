@@ -354,9 +354,7 @@ impl Buckets {
             let looks = (0..KEYS).map(Asked::Read).chain([Asked::Find]);
             for asked in looks {
                 if !self.call(100 + node, node, name, asked).await {
-                    return Err(format!(
-                        "audit: node {node} does not respond to {asked:?}"
-                    ));
+                    return Err(format!("audit: node {node} does not respond to {asked:?}"));
                 }
             }
         }

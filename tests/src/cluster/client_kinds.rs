@@ -60,7 +60,10 @@ impl FromStr for ClientKinds {
             let known = ALL.iter().find(|(known, _)| *known == name);
             known.map(|(_, kind)| *kind).ok_or_else(|| {
                 let names: Vec<&str> = ALL.iter().map(|(name, _)| *name).collect();
-                format!("unknown client kind {name}; valid kinds are {}", names.join(", "))
+                format!(
+                    "unknown client kind {name}; valid kinds are {}",
+                    names.join(", ")
+                )
             })
         };
         names

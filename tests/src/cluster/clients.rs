@@ -412,8 +412,9 @@ impl Clients {
         let found = match ended.await {
             Ended::Answered(Ok(found)) => found,
             Ended::Answered(Err(KvError::Refused(why))) => {
-                let what =
-                    format!("client {client} at node {node}, key {key}: a read was rejected: {why}");
+                let what = format!(
+                    "client {client} at node {node}, key {key}: a read was rejected: {why}"
+                );
                 self.wrong.lock().push(what);
                 return None;
             }

@@ -81,7 +81,9 @@ async fn download(kv: Kv, bucket: Bucket, node: u64, trace: Trace) -> Result<(),
         Ok(begun) => begun,
         Err(error) => {
             // A joining node may fail. `progress` checks the others.
-            trace.say(format!("node {node} could not start a slow download: {error}"));
+            trace.say(format!(
+                "node {node} could not start a slow download: {error}"
+            ));
             return Ok(());
         }
     };
@@ -94,7 +96,9 @@ async fn download(kv: Kv, bucket: Bucket, node: u64, trace: Trace) -> Result<(),
             deleted.map(drop)
         }
     };
-    trace.say(format!("the object being downloaded from node {node} was removed: {gone:?}"));
+    trace.say(format!(
+        "the object being downloaded from node {node} was removed: {gone:?}"
+    ));
     clock::sleep(PAUSE).await;
     while let Some(piece) = pieces.next().await {
         read.extend_from_slice(&piece?);

@@ -110,9 +110,7 @@ impl Clients {
                 }
             };
             if *name <= listing.last {
-                wrong(format!(
-                    "is unsorted or has a duplicate: {name:?}"
-                ));
+                wrong(format!("is unsorted or has a duplicate: {name:?}"));
             }
             if !name.starts_with(&listing.request.prefix) {
                 wrong(format!("by {:?} has {name:?}", listing.request.prefix));

@@ -201,7 +201,9 @@ impl Locks {
         for lock in 0..LOCKS {
             while self.call(node, lock, Asked::Look, "").await != Told::Free {
                 if now() > deadline {
-                    return Err(format!("lock {lock} did not expire although it is not renewed"));
+                    return Err(format!(
+                        "lock {lock} did not expire although it is not renewed"
+                    ));
                 }
                 clock::sleep(Duration::from_millis(100)).await;
             }

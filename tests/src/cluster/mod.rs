@@ -593,10 +593,13 @@ impl Simulation {
             match kv.create_bucket(create).await {
                 Ok(bucket) => Ok(bucket),
                 Err(CreateBucketError::Exists(bucket)) => Ok(*bucket),
-                Err(CreateBucketError::Kv(error)) => Err(format!("failed to create a bucket: {error}")),
+                Err(CreateBucketError::Kv(error)) => {
+                    Err(format!("failed to create a bucket: {error}"))
+                }
             }
         });
-        made.await.map_err(|_| "node 1 crashed unexpectedly".to_owned())?
+        made.await
+            .map_err(|_| "node 1 crashed unexpectedly".to_owned())?
     }
 
     fn running(&self) -> Vec<Arc<Node>> {
@@ -627,7 +630,10 @@ impl Simulation {
                 return Err(why.clone());
             }
             if now() > deadline {
-                return Err(format!("timed out at {} waiting until: {what}", seconds(now())));
+                return Err(format!(
+                    "timed out at {} waiting until: {what}",
+                    seconds(now())
+                ));
             }
             clock::sleep(Duration::from_millis(50)).await;
         }

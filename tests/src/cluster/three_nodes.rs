@@ -154,7 +154,10 @@ impl ThreeNodes {
     pub async fn until(&self, what: &str, within: Duration, is_so: impl Fn() -> bool) {
         let deadline = clock::now() + within;
         while !is_so() {
-            assert!(clock::now() < deadline, "timed out after {within:?} waiting until: {what}");
+            assert!(
+                clock::now() < deadline,
+                "timed out after {within:?} waiting until: {what}"
+            );
             clock::sleep(Duration::from_millis(100)).await;
         }
     }

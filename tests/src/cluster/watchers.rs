@@ -68,7 +68,9 @@ impl Watchers {
             loop {
                 match kv.feed_now().await {
                     Ok(token) => return Ok(token.to_bytes()),
-                    Err(error) if now() > deadline => return Err(format!("failed to enable the feed: {error}")),
+                    Err(error) if now() > deadline => {
+                        return Err(format!("failed to enable the feed: {error}"));
+                    }
                     Err(_) => clock::sleep(PAUSE).await,
                 }
             }
@@ -187,7 +189,9 @@ impl Watchers {
             let deadline = now() + TIMEOUT.as_nanos() as u64;
             while self.read_on(number, *node, 100, usize::MAX, false).await != Some(false) {
                 if now() > deadline {
-                    return Err(format!("watcher {number} did not reach the end of the feed"));
+                    return Err(format!(
+                        "watcher {number} did not reach the end of the feed"
+                    ));
                 }
                 clock::sleep(PAUSE / 10).await;
             }

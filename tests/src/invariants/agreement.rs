@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::memberships::Memberships;
 use minikv_core::env::sim::SentMessage;
 use minikv_proto::peer::{self, appended, ask, message::Content, reply};
 use parking_lot::Mutex;
 use prost::Message;
+
+use super::memberships::Memberships;
 
 /// Group, index, term.
 type EntryName = (u32, u64, u64);

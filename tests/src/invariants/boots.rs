@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::memberships::Memberships;
 use bytes::Bytes;
 use minikv_core::env::sim::SentMessage;
 use minikv_proto::peer::{self, appended::Outcome, ask, message::Content, reply};
 use parking_lot::Mutex;
 use prost::Message;
+
+use super::memberships::Memberships;
 
 /// One run of a node.
 #[derive(Default)]

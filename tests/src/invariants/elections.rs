@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 pub fn check(before: &BTreeMap<u32, u64>, after: &BTreeMap<u32, u64>) -> Vec<String> {
     let changed = after.iter().filter_map(|(group, term)| {
         let was = before.get(group)?;
-        (was != term)
-            .then(|| format!("group {group}: unexpected election, term {was} to {term}"))
+        (was != term).then(|| format!("group {group}: unexpected election, term {was} to {term}"))
     });
     changed.collect()
 }

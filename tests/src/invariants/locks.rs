@@ -58,9 +58,7 @@ pub fn check(calls: &[Call]) -> Vec<String> {
             other.lock == call.lock && within && has_seen_it_gone(other, call)
         });
         if let Some(early) = early {
-            broken.push(format!(
-                "a lock expired early:\n    {call}\n    {early}"
-            ));
+            broken.push(format!("a lock expired early:\n    {call}\n    {early}"));
         }
         let older = calls.iter().find(|other| {
             let Told::There(revision) = other.told else {

@@ -11,7 +11,7 @@ use minikv_core::env::{clock, task};
 use minikv_core::node::{ClusterError, MemberRole, Node};
 use minikv_tests::cluster::objects::{content, put_bytes};
 
-use crate::world::{CHANGE_TIMEOUT, VALUES, World, key_of, until};
+use crate::members::world::{CHANGE_TIMEOUT, VALUES, World, key_of, until};
 
 /// The seeds of a test. `MINIKV_MEMBER_SEEDS` runs more.
 fn seeds(first: u64, usual: u64) -> Range<u64> {
@@ -28,7 +28,10 @@ fn one_node_grows_to_three_and_nothing_is_lost() {
         world.nodes.join();
         world.until_active(2).await;
         clock::sleep(Duration::from_secs(5)).await;
-        assert!(world.all_lie_on(&[1]), "groups must not settle on two nodes");
+        assert!(
+            world.all_lie_on(&[1]),
+            "groups must not settle on two nodes"
+        );
         world.nodes.join();
         world.until_all_lie_on(&[1, 2, 3]).await;
         world.all_is_there(&[1, 2, 3], VALUES).await;

@@ -9,7 +9,7 @@ use minikv_core::env::sim::Sim;
 use minikv_core::kv::VersionSelector;
 use minikv_core::node::Node;
 
-use crate::world::{World, key_of, until};
+use crate::members::world::{World, key_of, until};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 

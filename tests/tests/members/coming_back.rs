@@ -5,7 +5,7 @@ use std::time::Duration;
 use minikv_core::env::clock;
 use minikv_core::env::sim::Sim;
 
-use crate::world::{CHANGE_TIMEOUT, VALUES, World, until};
+use crate::members::world::{CHANGE_TIMEOUT, VALUES, World, until};
 
 /// Node `old` is cut off before node `back` leaves the group, and still counts on its vote. Node
 /// `back` rejoins with an empty log. The two must not elect a leader, because neither has the

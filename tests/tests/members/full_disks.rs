@@ -9,7 +9,7 @@ use minikv_core::node::Node;
 use minikv_tests::cluster::downloads::Downloads;
 use minikv_tests::cluster::trace::Trace;
 
-use crate::world::World;
+use crate::members::world::World;
 
 /// A leader that is out of space releases data immediately. It only learns of readers on other
 /// nodes periodically, and must not release what they have just started to read. Found by seed
@@ -28,7 +28,10 @@ fn full_disk_does_not_cut_off_a_download_through_another_node() {
         clock::sleep(Duration::from_millis(1_100)).await;
         for node in all {
             let status = |running: Arc<Node>| async move { running.status().await.room };
-            assert!(!world.change(node, status).await, "node {node} still has free space");
+            assert!(
+                !world.change(node, status).await,
+                "node {node} still has free space"
+            );
             for _ in 0..2 {
                 let sweep = |running: Arc<Node>| async move { running.sweep_now().await };
                 world.change(node, sweep).await.unwrap();

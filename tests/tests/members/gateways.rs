@@ -13,7 +13,7 @@ use minikv_core::node::{Cluster, GatewayTokens, Joining, Node, NodeOptions};
 use minikv_tests::cluster::nodes::{CLUSTER, DATA_GROUPS};
 use minikv_tests::cluster::objects::{content, put_bytes};
 
-use crate::world::{VALUES, World, get, key_of, until};
+use crate::members::world::{VALUES, World, get, key_of, until};
 
 pub struct Gateway {
     pub node: Arc<Node>,

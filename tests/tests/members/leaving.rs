@@ -7,7 +7,7 @@ use minikv_core::env::sim::{Latency, Sim};
 use minikv_core::node::MemberRole;
 use minikv_tests::cluster::nodes::usual_latency;
 
-use crate::world::{World, until};
+use crate::members::world::{World, until};
 
 /// The plan names the replacement long before the replacement has the data.
 #[test]

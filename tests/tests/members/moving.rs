@@ -12,7 +12,7 @@ use minikv_core::kv::{Conditions, KvError, VersionSelector};
 use minikv_core::node::Node;
 use minikv_tests::cluster::objects::content;
 
-use crate::world::{World, key_of, until};
+use crate::members::world::{World, key_of, until};
 
 /// The maximum duration of a request while groups move.
 const LONGEST: Duration = Duration::from_secs(4);

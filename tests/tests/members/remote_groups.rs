@@ -13,7 +13,7 @@ use minikv_core::kv::{
 };
 use minikv_tests::cluster::objects::content;
 
-use crate::world::{VALUES, World, get, until};
+use crate::members::world::{VALUES, World, get, until};
 
 /// With more nodes than replicas, no node has everything. Small and large objects are read, written
 /// and listed through each node.

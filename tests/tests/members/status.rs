@@ -11,8 +11,8 @@ use minikv_proto::peer::{self, ask, message::Content};
 use parking_lot::Mutex;
 use prost::Message;
 
-use crate::gateways::{Gateway, allow};
-use crate::world::World;
+use crate::members::gateways::{Gateway, allow};
+use crate::members::world::World;
 
 /// Five nodes and a gateway, after all groups have moved.
 async fn start(seed: u64) -> (World, Vec<(Arc<Node>, Scope)>) {

@@ -11,7 +11,7 @@ use minikv_core::kv::{
 use minikv_core::node::Node;
 use minikv_tests::cluster::objects::content;
 
-use crate::world::{World, get};
+use crate::members::world::{World, get};
 
 /// A large value: several chunks.
 const VALUE: u64 = 4_005;

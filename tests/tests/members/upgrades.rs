@@ -13,7 +13,7 @@ use minikv_proto::peer::{self, ask, message::Content, proposed, reply};
 use parking_lot::Mutex;
 use prost::Message;
 
-use crate::world::{VALUES, World, until};
+use crate::members::world::{VALUES, World, until};
 
 /// Field 2000, a number, which no build knows yet.
 const UNKNOWN_FIELD: [u8; 3] = [0x80, 0x7d, 1];

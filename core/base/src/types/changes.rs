@@ -1,0 +1,327 @@
+//! Key changes as reported by the change feed, and tokens that record a reader's position.
+
+use bytes::Bytes;
+use minikv_proto::row;
+use prost::Message;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::content::{Malformed, group_of};
+use super::{KvError, Revision};
+use crate::ids::{BucketId, GroupId, VersionId};
+
+/// The kind of change to a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ChangeKind {
+    /// A version with content was written.
+    Put,
+    /// A delete marker was written. It hides the key.
+    DeleteMarker,
+    /// The key was deleted in a bucket without versioning.
+    Delete,
+    /// One version or delete marker was permanently removed. An older one may now be the newest
+    /// (`KeyChange::after`).
+    RemoveVersion,
+    /// The tags of a version changed.
+    Tags,
+    /// The retention or legal hold of a version changed.
+    Lock,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ChangeCause {
+    /// A write or delete requested by a client, alone or in a transaction.
+    Request,
+    /// A multipart upload was completed.
+    Upload,
+    /// The object expired.
+    Expiry,
+}
+
+/// One change to a key. Its `before` equals the `after` of the key's previous change; a reader that
+/// sees a different value has missed a change.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct KeyChange {
+    pub bucket: BucketId,
+    pub key: Bytes,
+    pub kind: ChangeKind,
+    pub cause: ChangeCause,
+    /// The revision of the version that was written or changed. A deletion gets a new revision.
+    pub revision: Revision,
+    /// The newest version of the key before the change, if any.
+    pub before: Option<Revision>,
+    /// The newest version of the key after the change, if any.
+    pub after: Option<Revision>,
+    /// Whether the older version exposed by a removal is a delete marker. `None` if no version was
+    /// exposed, or if the change was recorded before cluster version 6.
+    pub uncovered_is_marker: Option<bool>,
+    /// The version that was written, changed or removed.
+    pub version: VersionId,
+    /// Clients see that version's ID as "null".
+    pub is_null: bool,
+    /// 0 for a deletion.
+    pub size: u64,
+    /// Empty for a deletion.
+    pub etag: String,
+    /// Milliseconds since 1970.
+    pub time_ms: u64,
+    /// Who requested it (`Kv::with_origin`). Empty for an expiry, and before cluster version 7.
+    pub origin: Bytes,
+    /// `NewVersion::meta` of a put that has an origin. Otherwise empty.
+    pub meta: Bytes,
+    /// The change's position in the feed (`FeedToken::pass`).
+    pub group: GroupId,
+    pub position: FeedPosition,
+}
+
+/// Selects the changes that a reader receives.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ChangeFilter {
+    /// `None` selects all buckets.
+    pub bucket: Option<BucketId>,
+    /// Only keys that start with this.
+    pub prefix: Bytes,
+}
+
+/// A page of changes. Changes to the same key are in order.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ChangesPage {
+    pub changes: Vec<KeyChange>,
+    /// Resumes after every change that was scanned, whether or not it matched the filter.
+    pub next: FeedToken,
+    /// More changes may already be available. If false, wait (`Kv::changed`).
+    pub more: bool,
+}
+
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ChangesError {
+    /// List the keys again, and resume from a token taken before the listing.
+    #[error(
+        "the token is too old: the changes after it are no longer retained. List the keys again and resume from the token of that listing"
+    )]
+    TooOld,
+    #[error(transparent)]
+    Kv(#[from] KvError),
+}
+
+/// A position in one group's feed: the next change that a reader has not seen.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct FeedPosition {
+    /// The group's incarnation. Log indexes repeat after an operator accepts data loss.
+    pub incarnation: u32,
+    /// The index of an entry in the group's log.
+    pub index: u64,
+    /// The position among that entry's changes.
+    pub ordinal: u32,
+}
+
+/// A reader's position in every group. It is valid on every node of the cluster.
+///
+/// ```text
+///   | FeedToken (protobuf) | its xxh3_64, seed 1, lowest 32 bits, big-endian |
+/// ```
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct FeedToken {
+    /// Ascending by group.
+    positions: Vec<(GroupId, FeedPosition)>,
+}
+
+/// Distinguishes tokens of this format from others.
+const SEED: u64 = 1;
+
+fn check_of(message: &[u8]) -> [u8; 4] {
+    (xxh3_64_with_seed(message, SEED) as u32).to_be_bytes()
+}
+
+impl FeedToken {
+    /// A group that is not in the token was added later, so all of its changes are unread.
+    pub fn position(&self, group: GroupId) -> FeedPosition {
+        let at = self.find(group);
+        at.map_or_else(|_| FeedPosition::default(), |at| self.positions[at].1)
+    }
+
+    pub fn set(&mut self, group: GroupId, position: FeedPosition) {
+        match self.find(group) {
+            Ok(at) => self.positions[at].1 = position,
+            Err(at) => self.positions.insert(at, (group, position)),
+        }
+    }
+
+    fn find(&self, group: GroupId) -> Result<usize, usize> {
+        self.positions.binary_search_by_key(&group, |known| known.0)
+    }
+
+    /// Whether the token contains only these groups. The store never issues a token with any
+    /// others.
+    pub fn is_of(&self, groups: impl Fn(GroupId) -> bool) -> bool {
+        self.positions.iter().all(|(group, _)| groups(*group))
+    }
+
+    /// Advances the token past this change, which must be the next one in a page read from this
+    /// token.
+    pub fn pass(&mut self, change: &KeyChange) {
+        let behind = FeedPosition {
+            ordinal: change.position.ordinal.saturating_add(1),
+            ..change.position
+        };
+        self.set(change.group, behind);
+    }
+
+    /// Whether a reader at this token has seen everything that a reader at `other` has seen.
+    pub fn reaches(&self, other: &FeedToken) -> bool {
+        let mut others = other.positions.iter();
+        others.all(|(group, position)| self.position(*group) >= *position)
+    }
+
+    /// Whether a reader that resumes from this token will reach this change.
+    pub fn is_before(&self, change: &KeyChange) -> bool {
+        self.position(change.group) <= change.position
+    }
+
+    /// A token that misses no change after either of the two.
+    pub fn earlier(&self, other: &FeedToken) -> FeedToken {
+        self.pick(other, Ord::min)
+    }
+
+    /// A token that repeats no change before either of the two.
+    pub fn later(&self, other: &FeedToken) -> FeedToken {
+        self.pick(other, Ord::max)
+    }
+
+    fn pick(
+        &self,
+        other: &FeedToken,
+        which: fn(FeedPosition, FeedPosition) -> FeedPosition,
+    ) -> FeedToken {
+        let mut picked = FeedToken::default();
+        for (group, _) in self.positions.iter().chain(&other.positions) {
+            let (one, two) = (self.position(*group), other.position(*group));
+            picked.set(*group, which(one, two));
+        }
+        picked
+    }
+
+    pub fn to_bytes(&self) -> Bytes {
+        let position = |(group, position): &(GroupId, FeedPosition)| row::FeedPosition {
+            group: u32::from(group.0),
+            incarnation: position.incarnation,
+            index: position.index,
+            ordinal: position.ordinal,
+        };
+        let positions = self.positions.iter().map(position).collect();
+        let mut bytes = row::FeedToken { positions }.encode_to_vec();
+        let check = check_of(&bytes);
+        bytes.extend_from_slice(&check);
+        bytes.into()
+    }
+
+    pub fn parse(bytes: &[u8]) -> Result<FeedToken, Malformed> {
+        const WRONG: Malformed = Malformed("a token of the feed");
+        let (message, check) = bytes.split_last_chunk::<4>().ok_or(WRONG)?;
+        if *check != check_of(message) {
+            return Err(WRONG);
+        }
+        let token = row::FeedToken::decode(message).map_err(|_| WRONG)?;
+        let mut positions = Vec::with_capacity(token.positions.len());
+        for at in token.positions {
+            let position = FeedPosition {
+                incarnation: at.incarnation,
+                index: at.index,
+                ordinal: at.ordinal,
+            };
+            positions.push((group_of(at.group)?, position));
+        }
+        let ascend = positions.is_sorted_by(|one, next| one.0 < next.0);
+        ascend.then_some(FeedToken { positions }).ok_or(WRONG)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn token(positions: &[(u16, u32, u64, u32)]) -> FeedToken {
+        let mut token = FeedToken::default();
+        for &(group, incarnation, index, ordinal) in positions {
+            let position = FeedPosition {
+                incarnation,
+                index,
+                ordinal,
+            };
+            token.set(GroupId(group), position);
+        }
+        token
+    }
+
+    /// Clients keep tokens, and other versions of minikv read them.
+    #[test]
+    fn token_encoding_is_stable() {
+        let token = token(&[(2, 1, 0x1234, 5), (1, 1, 7, 0)]);
+        let hex: String = token
+            .to_bytes()
+            .iter()
+            .map(|b| format!("{b:02x}"))
+            .collect();
+        assert_eq!(hex, "0a060801100118070a090802100118b424200590b91bc9");
+        assert_eq!(FeedToken::parse(&token.to_bytes()).unwrap(), token);
+    }
+
+    #[test]
+    fn groups_added_after_a_token_start_at_the_beginning() {
+        let known = token(&[(1, 1, 7, 2)]);
+        assert_eq!(known.position(GroupId(1)).index, 7);
+        assert_eq!(known.position(GroupId(2)), FeedPosition::default());
+        let none = FeedToken::default();
+        assert_eq!(FeedToken::parse(&none.to_bytes()).unwrap(), none);
+    }
+
+    #[test]
+    fn readers_are_compared_in_every_group() {
+        let reader = token(&[(1, 1, 7, 2), (2, 1, 9, 0)]);
+        assert!(reader.reaches(&reader) && reader.reaches(&FeedToken::default()));
+        assert!(reader.reaches(&token(&[(1, 1, 7, 1), (2, 1, 9, 0)])));
+        assert!(!reader.reaches(&token(&[(1, 1, 1, 0), (2, 1, 9, 1)])));
+        let other = token(&[(2, 1, 9, 1), (3, 1, 1, 0)]);
+        assert!(!reader.reaches(&other) && !other.reaches(&reader));
+    }
+
+    /// A reader that must catch up from two tokens starts at the earlier position in every group.
+    #[test]
+    fn earlier_and_later_are_computed_per_group() {
+        let one = token(&[(1, 1, 7, 0), (2, 1, 9, 3)]);
+        let two = token(&[(1, 2, 3, 0), (2, 1, 9, 1), (3, 1, 5, 0)]);
+        let earlier = token(&[(1, 1, 7, 0), (2, 1, 9, 1), (3, 0, 0, 0)]);
+        let later = token(&[(1, 2, 3, 0), (2, 1, 9, 3), (3, 1, 5, 0)]);
+        assert_eq!(
+            (one.earlier(&two), two.earlier(&one)),
+            (earlier.clone(), earlier)
+        );
+        assert_eq!((one.later(&two), two.later(&one)), (later.clone(), later));
+    }
+
+    proptest! {
+        #[test]
+        fn token_round_trips(
+            positions in proptest::collection::vec(any::<(u16, u32, u64, u32)>(), 0..12),
+        ) {
+            let token = token(&positions);
+            prop_assert_eq!(FeedToken::parse(&token.to_bytes()).unwrap(), token);
+        }
+
+        /// A truncated or corrupted token would skip changes or return the wrong ones.
+        #[test]
+        fn invalid_token_is_rejected(
+            bytes in proptest::collection::vec(any::<u8>(), 0..60), at in any::<usize>(), with in 1u8..,
+        ) {
+            prop_assert!(FeedToken::parse(&bytes).is_err());
+            let mut changed = token(&[(1, 1, 700, 0), (2, 1, 900, 1)]).to_bytes().to_vec();
+            let at = at % changed.len();
+            changed[at] ^= with;
+            prop_assert!(FeedToken::parse(&changed).is_err());
+            changed.truncate(at);
+            prop_assert!(FeedToken::parse(&changed).is_err());
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Fetches data that this node lacks from other replicas.
+//!
+//! Always true:
+//! * the responding replica has read the data from its disk and verified it, and the requesting
+//!   node verifies it again;
+//! * a replica responds from its own disk only and never forwards a request, so requests cannot
+//!   loop;
+//! * a replica that has recently failed to respond is tried last. A dead replica costs a reader one
+//!   timeout, not one per frame.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use minikv_base::ids::{ChunkId, NodeId, PayloadId};
+use minikv_base::types::KvError;
+use minikv_base::types::content::payload_of_row;
+use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::row;
+use minikv_state::entry::crc64;
+use minikv_state::read;
+use minikv_storage::log::Item;
+
+use super::receive::{name_of, named};
+use crate::group::Group;
+use crate::store::ReadItemError;
+
+const MEMBER_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The other nodes that may have chunks of this group.
+fn others(group: &Group) -> Result<Vec<NodeId>, NotFetched> {
+    if let Some(others) = group.others().filter(|_| group.is_older_than_answers()) {
+        return Ok(others.nodes(group.id));
+    }
+    // If the membership rows are unreadable, some replica may still have the data.
+    let members = read::members(&*group.replica.view()).map_err(|_| NotFetched::NotAnswered)?;
+    let nodes = members.into_iter().map(|member| NodeId(member.node));
+    Ok(nodes.filter(|node| *node != group.replica.node).collect())
+}
+
+/// Why data could not be fetched from another replica.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NotFetched {
+    /// Every other replica reported that it does not have the data.
+    NobodyHasThem,
+    /// A replica that may have the data did not respond.
+    NotAnswered,
+}
+
+/// Tries the replicas one after another. `first` selects where to start, which spreads requests
+/// over all replicas.
+fn from_any(
+    group: &Group,
+    first: u64,
+    what: ask::What,
+    len: Option<usize>,
+) -> BoxFuture<'_, Result<Bytes, NotFetched>> {
+    Box::pin(async move {
+        let peers = group.peers.as_ref();
+        let peers = peers.ok_or(NotFetched::NobodyHasThem)?;
+        let mut nodes = others(group)?;
+        let first = first % nodes.len().max(1) as u64;
+        nodes.rotate_left(first as usize);
+        group.unresponsive.put_last(&mut nodes);
+        let mut why = NotFetched::NobodyHasThem;
+        for node in nodes {
+            let asked = peers.ask(node, group.id, what.clone(), MEMBER_ANSWER_TIMEOUT);
+            let answer = asked.await;
+            group.unresponsive.note(node, answer.is_ok());
+            let Ok(reply::What::Fetched(fetched)) = answer else {
+                why = NotFetched::NotAnswered;
+                continue;
+            };
+            match fetched.bytes {
+                Some(bytes)
+                    if len.is_none_or(|len| bytes.len() == len)
+                        && crc64(&bytes) == fetched.crc64 =>
+                {
+                    return Ok(bytes);
+                }
+                Some(_) => {
+                    tracing::error!(group = %group.id, from = node.0, "data fetched from a replica failed verification");
+                }
+                None => {}
+            }
+        }
+        Err(why)
+    })
+}
+
+/// Fetches a frame from another replica.
+pub async fn frame(
+    group: &Group,
+    chunk: &ChunkId,
+    frame: u32,
+    len: usize,
+) -> Result<Bytes, NotFetched> {
+    let name = name_of(chunk, frame);
+    let what = ask::What::FetchFrame(peer::FetchFrame { name: Some(name) });
+    let first = chunk.stage.index + u64::from(chunk.ordinal);
+    from_any(group, first, what, Some(len)).await
+}
+
+/// Fetches inline data from another replica and verifies it end to end.
+pub async fn inline(
+    group: &Group,
+    payload: PayloadId,
+    offset: u32,
+    len: u32,
+    checksum: u64,
+) -> Result<Bytes, NotFetched> {
+    let piece = row::Payload {
+        group: u32::from(payload.group.0),
+        index: payload.index,
+        term: payload.term,
+        offset,
+        len,
+        crc64: checksum,
+    };
+    let what = ask::What::FetchPayload(peer::FetchPayload {
+        piece: Some(piece),
+        whole: false,
+    });
+    let bytes = from_any(group, payload.index, what, Some(len as usize)).await?;
+    match crc64(&bytes) == checksum {
+        true => Ok(bytes),
+        false => Err(NotFetched::NobodyHasThem),
+    }
+}
+
+/// Fetches a whole payload from another replica. `len` is its length, if known.
+pub async fn payload(
+    group: &Group,
+    payload: PayloadId,
+    len: Option<usize>,
+) -> Result<Bytes, NotFetched> {
+    let piece = row::Payload {
+        group: u32::from(payload.group.0),
+        index: payload.index,
+        term: payload.term,
+        len: len.unwrap_or_default() as u32,
+        ..row::Payload::default()
+    };
+    let what = ask::What::FetchPayload(peer::FetchPayload {
+        piece: Some(piece),
+        whole: true,
+    });
+    from_any(group, payload.index, what, len).await
+}
+
+/// Fetches a frame or a whole payload of any length from another replica.
+pub async fn item(group: &Group, item: Item) -> Result<Bytes, NotFetched> {
+    match item {
+        Item::Payload(id) => payload(group, id, None).await,
+        Item::Frame { chunk, frame } => {
+            let name = Some(name_of(&chunk, frame));
+            let what = ask::What::FetchFrame(peer::FetchFrame { name });
+            from_any(group, chunk.stage.index, what, None).await
+        }
+    }
+}
+
+/// Serves another replica's request for a frame.
+pub async fn frame_for_peer(
+    group: &Group,
+    asked: peer::FetchFrame,
+) -> Result<peer::Fetched, KvError> {
+    let Ok((chunk, frame)) = named(asked.name.as_ref()) else {
+        return Ok(peer::Fetched::default());
+    };
+    let item = Item::Frame { chunk, frame };
+    minikv_base::planted!("repaired-bytes-not-verified" => if let Some(bytes) = unverified(group, item).await {
+        return answer(group, item, Ok(bytes));
+    });
+    answer(group, item, group.replica.store.read_item(item).await)
+}
+
+/// Serves another replica's request for all or part of a payload.
+pub async fn payload_for_peer(
+    group: &Group,
+    asked: peer::FetchPayload,
+) -> Result<peer::Fetched, KvError> {
+    let Some(piece) = asked.piece else {
+        return Ok(peer::Fetched::default());
+    };
+    let Ok(payload) = payload_of_row(&piece) else {
+        return Ok(peer::Fetched::default());
+    };
+    let (store, item) = (&group.replica.store, Item::Payload(payload));
+    if asked.whole {
+        return answer(group, item, store.read_item(item).await);
+    }
+    let read = store.read_inline(payload, piece.offset, piece.len, piece.crc64);
+    answer(group, item, read.await)
+}
+
+/// Returns the data, or none if it is missing or corrupt on this node. An error means that its
+/// state is currently unknown.
+fn answer(
+    group: &Group,
+    item: Item,
+    read: Result<Bytes, ReadItemError>,
+) -> Result<peer::Fetched, KvError> {
+    match read {
+        Ok(bytes) => Ok(peer::Fetched {
+            crc64: crc64(&bytes),
+            bytes: Some(bytes),
+        }),
+        Err(fault @ (ReadItemError::Absent(_) | ReadItemError::Other(KvError::Damaged(_)))) => {
+            tracing::debug!(
+                ?fault,
+                "a peer requested data that is missing or corrupt on this node"
+            );
+            if matches!(fault, ReadItemError::Other(_)) {
+                group.replica.repair_queue.push_damaged_item(item);
+            }
+            Ok(peer::Fetched::default())
+        }
+        Err(ReadItemError::Other(error)) => Err(error),
+    }
+}
+
+/// For planted bugs: reads an item without verifying it.
+#[cfg(feature = "planted")]
+async fn unverified(group: &Group, item: Item) -> Option<Bytes> {
+    let store = &group.replica.store;
+    let place = store.places.get(&item).ok()??;
+    store.log.read_unverified(place).await.ok()
+}

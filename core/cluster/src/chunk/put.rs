@@ -1,0 +1,312 @@
+//! Stages a request body: splits it into frames and sends them to the replicas while the client is
+//! still uploading.
+//!
+//! Always true:
+//! * at most `WINDOW` frames of a body are waiting for a majority, and all bodies together stay
+//!   within the log's byte limit. A slow disk slows the client down instead of filling memory;
+//! * frames shrink as the number of concurrent bodies grows, so a thousand slow clients do not hold
+//!   a thousand MiB;
+//! * nothing is visible yet: the frames belong to an open stage, and only a claim turns them into
+//!   an object or a part;
+//! * if the writer is dropped early, its stage is abandoned immediately. If that fails,
+//!   `leader::sweep` abandons it after ten idle minutes.
+//!
+//! Elsewhere: which replica gets which frame (`replicate`), opening and claiming a stage (`kv`).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use minikv_base::env::task;
+use minikv_base::ids::{StageId, VShard};
+use minikv_base::steps::{self, Step};
+use minikv_base::types::content::ChunkRun;
+use minikv_base::types::{KvError, Staged};
+use minikv_storage::log::Stream;
+
+use super::replicate::Replicator;
+use crate::group::Group;
+use crate::store::frames::{ChunkLayout, FRAME, FrameBuilder, FrameIndex};
+use crate::store::{Store, log_failed};
+
+/// Maximum number of frames per body that have been sent but are not yet on a majority.
+const WINDOW: usize = 3;
+/// Approximate memory budget for incomplete frames, across all bodies.
+const INCOMPLETE_FRAMES_BYTES: usize = 16 << 20;
+/// The minimum frame size.
+const MIN_FRAME: u32 = 64 << 10;
+/// The minimum step in which quota is reserved for a body of undeclared length.
+const MIN_RESERVATION_STEP: u64 = 4 << 20;
+
+/// The chunk size for a body that starts while `others` bodies are being received.
+pub fn chunk_size(usual: u32, others: usize) -> u32 {
+    let fair = u32::try_from(INCOMPLETE_FRAMES_BYTES / (others + 1)).unwrap_or(u32::MAX);
+    if fair >= FRAME {
+        return usual;
+    }
+    let frame = 1 << fair.max(MIN_FRAME).ilog2();
+    usual.min(frame)
+}
+
+/// Counts a body as being received until it is dropped.
+struct Arriving(Arc<Store>);
+
+impl Arriving {
+    fn begin(store: &Arc<Store>) -> Arriving {
+        store.arriving.fetch_add(1, Ordering::Relaxed);
+        Arriving(store.clone())
+    }
+}
+
+impl Drop for Arriving {
+    fn drop(&mut self) {
+        self.0.arriving.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// An open stage that is ready to be written.
+pub struct Opened {
+    pub group: Arc<Group>,
+    pub vshard: VShard,
+    pub stage: StageId,
+    pub chunk_size: u32,
+    /// Bytes of quota reserved for the stage.
+    pub reserved: u64,
+}
+
+/// Reserves more quota for a body whose length was not declared. Takes the new total.
+pub(crate) type Extend = Box<dyn Fn(u64) -> BoxFuture<'static, Result<(), KvError>> + Send + Sync>;
+
+/// Writes the frames of one body.
+pub(crate) struct Stager {
+    store: Arc<Store>,
+    opened: Opened,
+    extend: Extend,
+    cutter: FrameBuilder,
+    /// `None` after `finish`.
+    replicator: Option<Replicator>,
+    /// Frames that are not on a majority yet.
+    under_way: FuturesUnordered<BoxFuture<'static, Result<(), KvError>>>,
+    /// Neither finished nor abandoned.
+    is_open: bool,
+    _arriving: Arriving,
+}
+
+impl Stager {
+    pub async fn new(store: Arc<Store>, opened: Opened, extend: Extend) -> Result<Stager, KvError> {
+        let cut = ChunkLayout::of(opened.chunk_size)
+            .ok_or_else(|| KvError::Unavailable("invalid chunk size".to_owned()))?;
+        let Opened {
+            group,
+            vshard,
+            stage,
+            ..
+        } = &opened;
+        let replicator = Replicator::new(group.clone(), *vshard, *stage).await;
+        let replicator = replicator.inspect_err(|_| {
+            let (group, vshard, stage) = (group.clone(), *vshard, *stage);
+            task::spawn(async move { abandon(&group, vshard, stage).await });
+        })?;
+        group.memory.begin_writing(*stage);
+        Ok(Stager {
+            replicator: Some(replicator),
+            _arriving: Arriving::begin(&store),
+            store,
+            opened,
+            extend,
+            cutter: FrameBuilder::new(cut),
+            under_way: FuturesUnordered::new(),
+            is_open: true,
+        })
+    }
+
+    pub fn taken(&self) -> u64 {
+        self.cutter.taken()
+    }
+
+    /// The length of a full frame. A body that arrives in pieces of this length is not copied.
+    pub fn frame_len(&self) -> usize {
+        self.cutter.frame_len()
+    }
+
+    pub(crate) fn touch(&self) {
+        self.opened.group.memory.touch(self.opened.stage);
+    }
+
+    /// Accepts the next bytes of the body. Waits while the window is full.
+    pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), KvError> {
+        if self.opened.group.memory.is_abandoned(self.opened.stage) {
+            return Err(KvError::Unavailable(
+                "the upload was abandoned because no data arrived for too long".to_owned(),
+            ));
+        }
+        self.touch();
+        self.reserve(self.taken() + bytes.len() as u64).await?;
+        while !bytes.is_empty() {
+            if let Some((at, frame)) = self.cutter.take(&mut bytes) {
+                self.send(at, frame).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn reserve(&mut self, len: u64) -> Result<(), KvError> {
+        if len <= self.opened.reserved {
+            return Ok(());
+        }
+        // The steps grow with the body, so it needs few entries and reserves at most twice its
+        // size.
+        let step = self.opened.reserved.max(MIN_RESERVATION_STEP);
+        let total = len.max(self.opened.reserved + step);
+        (self.extend)(total).await?;
+        self.opened.reserved = total;
+        Ok(())
+    }
+
+    async fn send(&mut self, at: FrameIndex, frame: Bytes) -> Result<(), KvError> {
+        while self.under_way.len() >= WINDOW {
+            self.settle_one().await?;
+        }
+        let group = Some(self.opened.group.id);
+        let admitted = self.store.log.admit(Stream::Blob, frame.len());
+        let permit = steps::waits(Step::Room, group, admitted).await;
+        let permit = permit.map_err(log_failed)?;
+        if let Some(replicator) = &self.replicator {
+            let sent = replicator.send(at, frame, permit).await;
+            self.under_way.push(sent);
+        }
+        Ok(())
+    }
+
+    async fn settle_one(&mut self) -> Result<(), KvError> {
+        let group = Some(self.opened.group.id);
+        match steps::waits(Step::Stage, group, self.under_way.next()).await {
+            Some(settled) => settled,
+            None => Ok(()),
+        }
+    }
+
+    /// Ends the body and waits until every frame is durable on a majority.
+    pub(crate) async fn flush(&mut self) -> Result<(), KvError> {
+        if let Some((at, frame)) = self.cutter.rest() {
+            self.send(at, frame).await?;
+        }
+        while !self.under_way.is_empty() {
+            self.settle_one().await?;
+        }
+        Ok(())
+    }
+
+    /// Like `flush`, but also waits briefly for the remaining replicas.
+    pub async fn finish(mut self) -> Result<Staged, KvError> {
+        self.flush().await?;
+        self.touch();
+        let len = self.taken();
+        let cut = ChunkLayout::of(self.opened.chunk_size);
+        let run = ChunkRun {
+            vshard: self.opened.vshard,
+            stage: self.opened.stage,
+            count: cut.map_or(0, |cut| cut.chunks(len)),
+            chunk_size: self.opened.chunk_size,
+            len,
+        };
+        let copies = match self.replicator.take() {
+            Some(replicator) if len > 0 => {
+                let group = Some(self.opened.group.id);
+                steps::waits(Step::Stage, group, replicator.finish(&run)).await?
+            }
+            _ => Vec::new(),
+        };
+        self.is_open = false;
+        self.opened.group.memory.end_writing(self.opened.stage);
+        Ok(Staged {
+            stage: self.opened.stage,
+            run,
+            copies,
+        })
+    }
+
+    /// Abandons a body that will not be completed.
+    pub async fn abandon(mut self) {
+        self.is_open = false;
+        while !self.under_way.is_empty() {
+            let _ = self.settle_one().await;
+        }
+        let Opened {
+            group,
+            vshard,
+            stage,
+            ..
+        } = &self.opened;
+        end_and_abandon(group, *vshard, *stage).await;
+    }
+}
+
+impl Drop for Stager {
+    fn drop(&mut self) {
+        if !self.is_open {
+            return;
+        }
+        let group = self.opened.group.clone();
+        let (vshard, stage) = (self.opened.vshard, self.opened.stage);
+        let mut under_way = std::mem::take(&mut self.under_way);
+        task::spawn(async move {
+            while under_way.next().await.is_some() {}
+            end_and_abandon(&group, vshard, stage).await;
+        });
+    }
+}
+
+/// Cleans up a stage whose writer is gone.
+async fn end_and_abandon(group: &Group, vshard: VShard, stage: StageId) {
+    if !group.memory.is_abandoned(stage) {
+        abandon(group, vshard, stage).await;
+    }
+    group.memory.end_writing(stage);
+}
+
+/// Proposes an entry that abandons a stage. If that fails, `leader::sweep` does it later.
+pub async fn abandon(group: &Group, vshard: VShard, stage: StageId) {
+    use minikv_proto::entry::{Abandon, StageAt};
+    let body = Abandon {
+        stages: vec![StageAt {
+            vshard: u32::from(vshard.0),
+            stage: Some(stage.to_row()),
+        }],
+    };
+    match group
+        .propose_idempotent(minikv_state::entry::Body::Abandon(body))
+        .await
+    {
+        Ok(_) => group.memory.forget(stage),
+        Err(error) => tracing::debug!(%error, "could not abandon a stage yet"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A few concurrent uploads use 1 MiB frames. With a thousand, none holds more than its share
+    /// of memory.
+    #[test]
+    fn frames_shrink_with_the_number_of_uploads() {
+        let usual = 4 << 20;
+        assert_eq!(chunk_size(usual, 0), usual);
+        assert_eq!(chunk_size(usual, 15), usual);
+        assert_eq!(chunk_size(usual, 16), 512 << 10);
+        assert_eq!(chunk_size(usual, 100), 128 << 10);
+        assert_eq!(chunk_size(usual, 100_000), 64 << 10);
+        assert_eq!(chunk_size(4096, 200), 4096, "never larger than usual");
+        let all: u64 = (0..200)
+            .map(|others| u64::from(chunk_size(usual, others).min(FRAME)))
+            .sum();
+        assert!(all <= 48 << 20, "{all} bytes are buffered for 200 uploads");
+        for others in 0..2000 {
+            assert!(ChunkLayout::of(chunk_size(usual, others)).is_some());
+        }
+    }
+}

@@ -1,0 +1,399 @@
+//! Sends the frames of a body to every replica of its group.
+//!
+//! ```text
+//!   frame ──┬── this node ─────────────────> stored ┐
+//!           ├── member 2 ── StoreFrame ────> stored ├── a majority has it: the next frame may follow
+//!           └── member 3 ── StoreFrame ────> ...    ┘   slower copies continue, at most `LANE_FRAMES` for each member
+//! ```
+//! Always true:
+//! * a frame counts for a replica only after the replica has responded "stored", which it does
+//!   after its fsync. If a claim counted a copy that had only been sent, the next crash could lose
+//!   the chunk;
+//! * at most `LANE_FRAMES` frames of a body are in memory per replica, and all copies of a frame
+//!   share one buffer;
+//! * every copy has a timeout. An unresponsive or lagging replica delays one body by
+//!   `LANE_TIMEOUT`. Later bodies wait for it for at most a tenth of their own duration, and it
+//!   fetches its missing copies later. `group::laggards` decides when it must be waited for;
+//! * the result lists which replica holds which chunk, and in which life it confirmed that
+//!   (`receive`). The group's rows decide whether that is enough, based on the members and lives at
+//!   the time of the claim.
+//!
+//! Elsewhere: the bounded window (`window`), the list of copies (`tally`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::task::{self, JoinHandle};
+use minikv_base::ids::{ChunkId, NodeId, StageId, VShard};
+use minikv_base::types::KvError;
+use minikv_base::types::content::{ChunkRun, Copies};
+use minikv_proto::peer::{self, ask, frame_stored::Outcome, reply};
+use minikv_state::entry::crc64;
+use minikv_state::placement::{ChunkMembers, MAX_COPY_RUNS};
+use minikv_state::read;
+use minikv_storage::log::{Frame, Permit, Stream};
+
+use super::fetch;
+use super::receive::{self, name_of};
+use super::tally::join;
+use super::window::{Place, Window};
+use crate::group::Group;
+use crate::group::laggards::Patience;
+use crate::store;
+use crate::store::WriteFrameError;
+use crate::store::frames::{ChunkLayout, FrameIndex};
+
+/// Maximum number of frames of one body in flight to one replica.
+const LANE_FRAMES: usize = 3;
+/// Timeout for one response from a replica.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for one copy, including all retries.
+const COPY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay between two attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How long to wait for a replica whose window is full. After that, frames skip it.
+const LANE_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long to wait at the end of a body for replicas that are slower than the majority.
+const SLOWEST_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The members of a group, according to this node's copy of its rows.
+async fn membership(group: &Group) -> Result<ChunkMembers, KvError> {
+    let members = group.query_stale(read::members).await?;
+    Ok(ChunkMembers::of(&members))
+}
+
+/// Replicates the frames of one body. See the module documentation.
+pub(super) struct Replicator {
+    group: Arc<Group>,
+    vshard: VShard,
+    stage: StageId,
+    membership: ChunkMembers,
+    window: Arc<Window>,
+    began: Instant,
+    /// Nanoseconds that this body has waited for window slots.
+    waited: AtomicU64,
+}
+
+impl Replicator {
+    /// The stage must be open.
+    pub(super) async fn new(
+        group: Arc<Group>,
+        vshard: VShard,
+        stage: StageId,
+    ) -> Result<Replicator, KvError> {
+        if !group.is_older_than_answers() {
+            // The rows then show the membership as of the opening of the stage, or later.
+            let applied = group.wait_until_applied(stage.index, receive::APPLY_TIMEOUT);
+            match (applied.await, group.others()) {
+                // The local replica is lagging or has left the group, so read the rows from another
+                // node.
+                (Err(_), Some(others)) => others.note_seen(stage.index),
+                (applied, _) => applied?,
+            }
+        }
+        let membership = membership(&group).await?;
+        if group.peers.is_some() && group.pressure.laggards.is_look_due(group.id) {
+            let missing = group.query_stale(read::missing_copies_by_node).await?;
+            group.pressure.laggards.note_missing(group.id, &missing);
+        }
+        Ok(Replicator {
+            began: clock::now(),
+            waited: AtomicU64::new(0),
+            window: Window::new(membership.receivers().keys().copied(), LANE_FRAMES),
+            group,
+            vshard,
+            stage,
+            membership,
+        })
+    }
+
+    /// Sends a frame to the replicas, after waiting for free slots in their windows. The returned
+    /// future resolves when a majority has the frame.
+    pub(super) async fn send(
+        &self,
+        at: FrameIndex,
+        bytes: Bytes,
+        permit: Permit,
+    ) -> BoxFuture<'static, Result<(), KvError>> {
+        let enough_of = |nodes: &BTreeSet<u64>| self.membership.is_quorum(nodes);
+        let patience = |node, is_behind| {
+            let timeout = match self.group.patience(node) {
+                Patience::UntilStored => COPY_TIMEOUT,
+                _ if is_behind => return None,
+                Patience::Usual => LANE_TIMEOUT,
+                Patience::Little => self.little(),
+            };
+            Some(clock::sleep(timeout))
+        };
+        let began = clock::now();
+        let places = self.window.places(at, enough_of, patience).await;
+        let waited = began.elapsed().as_nanos() as u64;
+        self.waited.fetch_add(waited, Ordering::Relaxed);
+        if places.len() < self.membership.receivers().len() {
+            let sent_to: BTreeSet<NodeId> = places.iter().map(Place::node).collect();
+            let members = self.membership.receivers().keys().copied().map(NodeId);
+            let skipped = members.filter(|node| !sent_to.contains(node));
+            skipped.for_each(|node| self.group.pressure.laggards.note_late(node));
+        }
+        let chunk = ChunkId {
+            vshard: self.vshard,
+            stage: self.stage,
+            ordinal: at.chunk,
+        };
+        let mut permit = Some(permit);
+        let copies: FuturesUnordered<_> = places
+            .into_iter()
+            .map(|place| {
+                let frame = Frame {
+                    chunk,
+                    frame: at.frame,
+                    bytes: bytes.clone(),
+                };
+                let here = place.node() == self.group.replica.node;
+                self.copy(place, frame, permit.take_if(|_| here))
+            })
+            .collect();
+        let (here, membership) = (self.group.replica.node, self.membership.clone());
+        Box::pin(enough(here, membership, copies))
+    }
+
+    /// How long this body may wait for a replica that was recently late.
+    fn little(&self) -> Duration {
+        let waited = Duration::from_nanos(self.waited.load(Ordering::Relaxed));
+        (self.began.elapsed() / 10).saturating_sub(waited)
+    }
+
+    /// Sends one copy of a frame in a separate task, so that it finishes and is counted even if the
+    /// client disconnects.
+    fn copy(
+        &self,
+        place: Place,
+        frame: Frame,
+        permit: Option<Permit>,
+    ) -> JoinHandle<(NodeId, Result<u64, WriteFrameError>)> {
+        let (group, node) = (self.group.clone(), place.node());
+        task::spawn(async move {
+            let stored = match permit {
+                Some(permit) => receive::store_frame(&group, frame, permit).await,
+                None => store_on(&group, node, &frame).await,
+            };
+            place.answered(stored.as_ref().ok().copied());
+            (node, stored)
+        })
+    }
+
+    /// Called when all frames are on a majority. Waits briefly for the slowest replicas, then
+    /// returns which replica holds which chunks.
+    pub(super) async fn finish(self, run: &ChunkRun) -> Result<Vec<Copies>, KvError> {
+        let laggards = &self.group.pressure.laggards;
+        let timeout_of = |node| match self.group.patience(node) {
+            Patience::Usual => SLOWEST_TIMEOUT,
+            Patience::Little => self.little().min(SLOWEST_TIMEOUT),
+            Patience::UntilStored => COPY_TIMEOUT,
+        };
+        let timeout = self.window.unanswered().map(timeout_of).max();
+        // A slower replica catches up later from the list of missing copies.
+        let answered = self.window.all_answered();
+        let answered = clock::timeout(timeout.unwrap_or_default(), answered).await;
+        if answered.is_err() {
+            let late = self.window.unanswered();
+            late.for_each(|node| laggards.note_late(node));
+        }
+        let list = minikv_base::planted!(
+            "copies-told-before-they-are-stored",
+            self.all_copies(run),
+            self.window.list()
+        );
+        complete(&self.group, run, list).await
+    }
+}
+
+/// Waits until a majority has a frame or all replicas have responded.
+async fn enough(
+    here: NodeId,
+    membership: ChunkMembers,
+    mut copies: FuturesUnordered<JoinHandle<(NodeId, Result<u64, WriteFrameError>)>>,
+) -> Result<(), KvError> {
+    let mut stored = BTreeSet::new();
+    let mut why = None;
+    while let Some(copied) = copies.next().await {
+        let (node, kept) = copied.map_err(|error| KvError::Unavailable(error.to_string()))?;
+        match kept {
+            Ok(_) => _ = stored.insert(node.0),
+            Err(WriteFrameError::Closed) => why = Some(given_up()),
+            Err(WriteFrameError::OtherBytes(what)) => {
+                why.get_or_insert(KvError::Damaged(format!("{what} was written twice")));
+            }
+            // The local error is the most informative.
+            Err(WriteFrameError::Failed(error)) if node == here => why = Some(error),
+            Err(WriteFrameError::Failed(error)) => _ = why.get_or_insert(error),
+        }
+        if membership.is_quorum(&stored) {
+            return Ok(());
+        }
+    }
+    Err(why.unwrap_or_else(|| {
+        KvError::Unavailable("timed out before a majority of replicas stored a frame".to_owned())
+    }))
+}
+
+fn given_up() -> KvError {
+    KvError::Unavailable("the upload was abandoned because no data arrived for too long".to_owned())
+}
+
+/// Stores a frame on another replica and returns that replica's life. Retries until `COPY_TIMEOUT`.
+async fn store_on(group: &Group, node: NodeId, frame: &Frame) -> Result<u64, WriteFrameError> {
+    let unreachable = |why: String| WriteFrameError::Failed(KvError::Unavailable(why));
+    let Some(peers) = &group.peers else {
+        return Err(unreachable("this node has no peers".to_owned()));
+    };
+    let what = ask::What::StoreFrame(peer::StoreFrame {
+        name: Some(name_of(&frame.chunk, frame.frame)),
+        crc64: crc64(&frame.bytes),
+        bytes: frame.bytes.clone(),
+    });
+    let deadline = clock::now() + COPY_TIMEOUT;
+    // A retry would make a slow disk write the frame twice.
+    let timeout = match group.patience(node) {
+        Patience::Usual => ANSWER_TIMEOUT,
+        Patience::Little | Patience::UntilStored => COPY_TIMEOUT,
+    };
+    loop {
+        let asked = peers.ask(node, group.id, what.clone(), timeout).await;
+        if asked.is_ok() {
+            group.pressure.laggards.note_answer(node);
+        }
+        let (outcome, life) = match asked {
+            Ok(reply::What::FrameStored(stored)) => (stored.outcome(), stored.life),
+            _ => (Outcome::Unknown, 0),
+        };
+        match outcome {
+            Outcome::Stored => return Ok(life),
+            Outcome::Closed => return Err(WriteFrameError::Closed),
+            Outcome::OtherBytes => {
+                return Err(WriteFrameError::OtherBytes(format!(
+                    "a frame on node {}",
+                    node.0
+                )));
+            }
+            Outcome::NoRoom => {
+                let why = format!("the disk of node {} is nearly full", node.0);
+                return Err(KvError::NoRoom(why).into());
+            }
+            Outcome::Unknown if clock::now() >= deadline => {
+                return Err(unreachable(format!(
+                    "node {} did not store a frame in time",
+                    node.0
+                )));
+            }
+            Outcome::Unknown => clock::sleep(RETRY_DELAY).await,
+        }
+    }
+}
+
+/// Sends additional copies until every chunk of a run is stored on enough of the current members
+/// and the list is short enough for a claim. Usually there is nothing to do.
+pub async fn complete(
+    group: &Arc<Group>,
+    run: &ChunkRun,
+    mut list: Vec<Copies>,
+) -> Result<Vec<Copies>, KvError> {
+    let membership = membership(group).await?;
+    let is_enough = |list: &[Copies]| {
+        let few = list.len() <= MAX_COPY_RUNS;
+        few && list
+            .iter()
+            .all(|copies| membership.has_quorum(&copies.holders))
+    };
+    for (node, life) in membership.receivers() {
+        if is_enough(&list) {
+            break;
+        }
+        for copies in &mut list {
+            if copies.holders.get(node) == Some(life) {
+                continue;
+            }
+            if let Some(life) = send_chunks(group, run, copies, NodeId(*node)).await {
+                copies.holders.insert(*node, life);
+            }
+        }
+        list = join(list);
+    }
+    match is_enough(&list) {
+        true => Ok(list),
+        false => Err(KvError::Unavailable(format!(
+            "{}: too few replicas stored the data",
+            group.id
+        ))),
+    }
+}
+
+/// Sends some chunks of a run to one replica. Returns its life if it stored all of them in the same
+/// life.
+async fn send_chunks(
+    group: &Arc<Group>,
+    run: &ChunkRun,
+    chunks: &Copies,
+    to: NodeId,
+) -> Option<u64> {
+    let cut = ChunkLayout::of(run.chunk_size)?;
+    let mut in_life = None;
+    for piece in cut.pieces_of_chunks(run.len, chunks.first..chunks.first + chunks.count) {
+        let chunk = ChunkId {
+            vshard: run.vshard,
+            stage: run.stage,
+            ordinal: piece.at.chunk,
+        };
+        let store = &group.replica.store;
+        let bytes = match store.read_frame(run, piece.at, piece.frame_len).await {
+            Ok(bytes) => Some(bytes),
+            Err(_) => fetch::frame(group, &chunk, piece.at.frame, piece.frame_len as usize)
+                .await
+                .ok(),
+        };
+        let bytes = bytes?;
+        let frame = Frame {
+            chunk,
+            frame: piece.at.frame,
+            bytes,
+        };
+        let stored = match to == group.replica.node {
+            true => store_here(group, frame).await,
+            false => store_on(group, to, &frame).await,
+        };
+        match stored {
+            Ok(life) if *in_life.get_or_insert(life) == life => {}
+            other => {
+                tracing::debug!(group = %group.id, node = to.0, ?other, "could not store an additional copy");
+                return None;
+            }
+        }
+    }
+    in_life
+}
+
+async fn store_here(group: &Group, frame: Frame) -> Result<u64, WriteFrameError> {
+    let log = &group.replica.store.log;
+    let permit = log.admit(Stream::Blob, frame.bytes.len()).await;
+    receive::store_frame(group, frame, permit.map_err(store::log_failed)?).await
+}
+
+/// For planted bugs.
+#[cfg(feature = "planted")]
+impl Replicator {
+    /// Reports that every replica holds every chunk.
+    fn all_copies(&self, run: &ChunkRun) -> Vec<Copies> {
+        vec![Copies {
+            first: 0,
+            count: run.count,
+            holders: self.membership.receivers().clone(),
+        }]
+    }
+}

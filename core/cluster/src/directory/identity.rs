@@ -1,0 +1,255 @@
+//! Reads and changes users, access keys and policies on behalf of a gateway. Only the gateway
+//! interprets the rows.
+//!
+//! ```text
+//!   read rows and identity revision in one view ── decide ── write if the revision is unchanged ── otherwise start over
+//! ```
+//! Always true: the rows on which a change was based are all still current when it is committed.
+//!
+//! Elsewhere: the revision and its rule (`state::identity`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use minikv_base::env::clock;
+use minikv_base::ids::TenantId;
+use minikv_base::types::{Bucket, IdentityChange, KvError, Refusal, Tenant};
+use minikv_proto::{entry as wire, row};
+use minikv_state::answer::Done;
+use minikv_state::cluster_version::{ClusterVersion, VersionRow};
+use minikv_state::entry::Body;
+use minikv_state::identity::{TABLE, VERSION};
+use minikv_state::read;
+use minikv_storage::engine::{EngineError, View};
+use minikv_storage::log::WriteKind;
+
+use super::Outcome;
+use crate::group::cluster_cache::ClusterState;
+use crate::group::forward::too_new;
+use crate::shard::router::Router;
+
+/// A single node raises the cluster version within this time.
+const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Identities may be changed concurrently. Of several concurrent changes, one succeeds.
+const MAX_REPLANS: usize = 256;
+
+/// A consistent view of the identities.
+pub struct IdentityView<'a> {
+    view: &'a dyn View,
+}
+
+impl IdentityView<'_> {
+    /// Incremented by every change. Anything read at the current revision is still valid.
+    pub fn revision(&self) -> Result<u64, EngineError> {
+        read::identity(self.view)
+    }
+
+    /// Whether the store had this cluster version, which must be 7 or later, when it was created.
+    pub fn was_created_with(&self, version: ClusterVersion) -> Result<bool, EngineError> {
+        Ok(VersionRow::read(self.view)?.was_created_with(version))
+    }
+
+    /// The row with this key.
+    pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Ok(read::opaque(self.view, TABLE, key)?.map(|row| row.value))
+    }
+
+    /// All rows whose keys begin with `prefix`, sorted, with the prefix removed from the keys.
+    pub fn all(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
+        read::opaques(self.view, TABLE, prefix)
+    }
+
+    pub fn tenant(&self, id: TenantId) -> Result<Option<Tenant>, EngineError> {
+        Ok(read::tenant(self.view, id)?.map(tenant_of_row))
+    }
+
+    /// Sorted by ID.
+    pub fn tenants(&self) -> Result<Vec<Tenant>, EngineError> {
+        let tenants = read::tenants(self.view)?.into_iter();
+        Ok(tenants.map(tenant_of_row).collect())
+    }
+
+    /// The buckets of all tenants, sorted by name.
+    pub fn buckets(&self) -> Result<Vec<Bucket>, EngineError> {
+        read::buckets(self.view, "").collect()
+    }
+}
+
+fn tenant_of_row(tenant: row::DirectoryTenant) -> Tenant {
+    Tenant {
+        id: TenantId(tenant.id),
+        name: tenant.name,
+        created_ms: tenant.created_ms,
+        settings: tenant.settings,
+    }
+}
+
+/// The revisions on which a change was based.
+struct ReadAt {
+    identity: u64,
+    next_bucket: u64,
+    /// The revision of the tenant to be deleted.
+    tenant: u64,
+}
+
+impl Router {
+    pub(crate) async fn bucket_and_identity(
+        &self,
+        name: &str,
+    ) -> Result<(Option<Bucket>, u64), KvError> {
+        self.directory()?
+            .query(|view| Ok((read::bucket_by_name(view, name)?, read::identity(view)?)))
+            .await
+    }
+
+    pub(crate) async fn identities<T>(
+        &self,
+        look: impl Fn(&IdentityView<'_>) -> Result<T, EngineError>,
+    ) -> Result<T, KvError> {
+        self.directory()?
+            .query(|view| look(&IdentityView { view }))
+            .await
+    }
+
+    /// Returns what `plan` returned when its change was committed.
+    pub(crate) async fn change_identity<T, E: From<KvError>>(
+        self: &Arc<Self>,
+        plan: impl Fn(&IdentityView<'_>) -> Result<Result<(IdentityChange, T), E>, EngineError>,
+    ) -> Result<T, E> {
+        self.raise_version_if_alone(VERSION).await;
+        for _ in 0..MAX_REPLANS {
+            let look = |view: &dyn View| {
+                let planned = plan(&IdentityView { view })?;
+                let tenant = match &planned {
+                    Ok((IdentityChange::DeleteTenant(id), _)) => read::tenant(view, *id)?,
+                    _ => None,
+                };
+                let at = ReadAt {
+                    identity: read::identity(view)?,
+                    next_bucket: read::next_bucket(view)?,
+                    tenant: tenant.map_or(0, |tenant| tenant.revision),
+                };
+                Ok((planned, at))
+            };
+            let (planned, at) = self.directory()?.query(look).await?;
+            let (change, result) = planned?;
+            let Some(body) = body_of(change, &at) else {
+                return Ok(result);
+            };
+            let sent = self.directory_command(body, WriteKind::Releasing).await?;
+            match sent {
+                Outcome::Done(_) => return Ok(result),
+                Outcome::Stale => {}
+            }
+        }
+        Err(
+            KvError::Unavailable("too many concurrent changes to users and access keys".to_owned())
+                .into(),
+        )
+    }
+
+    /// Creates a tenant. Returns `None` if the name is taken.
+    pub(crate) async fn create_tenant(
+        self: &Arc<Self>,
+        name: &str,
+        settings: Bytes,
+    ) -> Result<Option<TenantId>, KvError> {
+        let tenant = row::DirectoryTenant {
+            name: name.to_owned(),
+            settings,
+            ..row::DirectoryTenant::default()
+        };
+        let body = Body::PutTenant(wire::PutTenant {
+            tenant: Some(tenant),
+            delete: None,
+        });
+        match self.directory_command(body, WriteKind::Ordinary).await {
+            Ok(Outcome::Done(Done::Number(id))) => Ok(Some(TenantId(id))),
+            Ok(other) => Err(super::unexpected(&other)),
+            Err(KvError::Refused(Refusal::Unsupported(why))) => {
+                let tenants = self.directory()?.query(read::tenants).await?;
+                match tenants.iter().any(|tenant| tenant.name == name) {
+                    true => Ok(None),
+                    false => Err(Refusal::Unsupported(why).into()),
+                }
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Identities, quotas and other features require a minimum cluster version. A single node
+    /// raises it automatically; in a cluster, the rejection of the entry explains what is missing.
+    /// Returns whether the version is available.
+    pub(crate) async fn raise_version_if_alone(&self, needed: ClusterVersion) -> bool {
+        let cache = &self.cluster_cache;
+        // Other nodes learn of a raised version with a short delay, so query it before making a
+        // change.
+        if !cache.may_write(needed)
+            && let Ok(directory) = self.directory()
+            && let Ok(row) = directory.query(VersionRow::read).await
+        {
+            cache.learn_version(row.version());
+        }
+        let until = clock::now() + RAISE_TIMEOUT;
+        while !cache.may_write(needed)
+            && cache.with(|known| known.present().count() <= 1)
+            && clock::now() < until
+        {
+            cache.want_again();
+            clock::sleep(CHECK_INTERVAL).await;
+        }
+        cache.may_write(needed)
+    }
+
+    /// For features that require the version: raises it on a single node, or returns an error that
+    /// explains why it is unavailable.
+    pub(crate) async fn require_version(&self, needed: ClusterVersion) -> Result<(), KvError> {
+        if self.raise_version_if_alone(needed).await {
+            return Ok(());
+        }
+        // Group 0 may not have responded earlier, and other nodes may have raised it.
+        let row = self.directory()?.query(VersionRow::read).await?;
+        self.cluster_cache.learn_version(row.version());
+        if row.version() >= needed {
+            return Ok(());
+        }
+        let is_alone = |known: &ClusterState| known.present().count() <= 1;
+        Err(match self.cluster_cache.with(is_alone) {
+            true => KvError::Unavailable(
+                "this operation requires a newer storage format version, which could not be written yet"
+                    .to_owned(),
+            ),
+            false => Refusal::Unsupported(too_new(needed)).into(),
+        })
+    }
+}
+
+/// Returns `None` if there is nothing to change.
+fn body_of(change: IdentityChange, at: &ReadAt) -> Option<Body> {
+    let put = |key, value| {
+        Body::PutOpaque(wire::PutOpaque {
+            table: u32::from(TABLE),
+            key,
+            value,
+            revision: at.identity,
+        })
+    };
+    Some(match change {
+        IdentityChange::Nothing => return None,
+        IdentityChange::Put(key, value) => put(key, Some(value)),
+        IdentityChange::Delete(key) => put(key, None),
+        IdentityChange::DeleteTenant(id) => Body::PutTenant(wire::PutTenant {
+            tenant: Some(row::DirectoryTenant {
+                id: id.0,
+                revision: at.tenant,
+                ..row::DirectoryTenant::default()
+            }),
+            delete: Some(wire::DeleteTenant {
+                identity: at.identity,
+                next_bucket: at.next_bucket,
+            }),
+        }),
+    })
+}

@@ -1,0 +1,84 @@
+//! Tables in group 0 for the gateway's own rows, which are opaque to the core.
+//!
+//! Always true: a row is replaced or deleted only by a caller that has read its current revision.
+//!
+//! Elsewhere: cluster secrets (`secrets`), and users and access keys (`identity`), which have their
+//! own rules.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minikv_base::types::{KvError, SharedRow, SharedTable};
+use minikv_proto::entry as wire;
+use minikv_state::entry::Body;
+use minikv_state::read;
+use minikv_storage::log::WriteKind;
+
+use super::Outcome;
+use crate::shard::router::Router;
+
+/// Number of the table in group 0.
+fn number(table: SharedTable) -> u8 {
+    match table {
+        SharedTable::Targets => 4,
+        SharedTable::Deliveries => 5,
+        SharedTable::Sites => 6,
+        SharedTable::Replications => 7,
+    }
+}
+
+impl Router {
+    pub(crate) async fn shared_row(
+        &self,
+        table: SharedTable,
+        key: &[u8],
+    ) -> Result<Option<SharedRow>, KvError> {
+        let directory = self.directory()?;
+        let found = directory.query(|view| read::opaque(view, number(table), key));
+        Ok(found.await?.map(|row| SharedRow {
+            revision: row.revision,
+            value: row.value,
+        }))
+    }
+
+    pub(crate) async fn shared_rows(
+        &self,
+        table: SharedTable,
+    ) -> Result<Vec<(Bytes, Bytes)>, KvError> {
+        self.directory()?
+            .query(|view| read::opaques(view, number(table), b""))
+            .await
+    }
+
+    /// Returns false if the row has been changed since `revision`.
+    pub(crate) async fn put_shared_row(
+        self: &Arc<Self>,
+        table: SharedTable,
+        key: Bytes,
+        revision: u64,
+        value: Option<Bytes>,
+    ) -> Result<bool, KvError> {
+        let body = Body::PutOpaque(wire::PutOpaque {
+            table: u32::from(number(table)),
+            key,
+            value,
+            revision,
+        });
+        match self.directory_command(body, WriteKind::Releasing).await? {
+            Outcome::Done(_) => Ok(true),
+            Outcome::Stale => Ok(false),
+        }
+    }
+
+    pub(crate) async fn store_id(&self) -> Result<String, KvError> {
+        let found = self.directory()?.query(|view| read::cluster(view)).await?;
+        let id = found.map(|cluster| cluster.id).unwrap_or_default();
+        Ok(id.iter().map(|byte| format!("{byte:02x}")).collect())
+    }
+
+    /// The applied index of group 0, if this node is its leader.
+    pub(crate) fn led_directory(&self) -> Option<u64> {
+        let directory = self.directory().ok()?;
+        directory.leads().then(|| directory.replica.applied())
+    }
+}

@@ -1,0 +1,380 @@
+//! Installs the leader's snapshot on a lagging replica.
+//!
+//! ```text
+//!   Install ──> space? ─> fetch files and payloads, fsync ──> openraft installs: new rows and applied mark, at once ──> "done"
+//!                                                                └──> clean up: drop what the new rows do not reference
+//! ```
+//! Always true:
+//! * no row changes until the installation: reads use the old rows, and after a crash the next
+//!   start removes the files. After it, everything that the rows reference is durable on this node;
+//! * every step that can fail for lack of space, or because the leader is gone, happens before
+//!   openraft is called. Inside openraft, an I/O error would stop the group on this node;
+//! * log truncations are durable before the installation. A log whose entry differs from the rows'
+//!   at the same index could not be reopened;
+//! * the group's directory under `incoming` exists from before the first byte until the cleanup is
+//!   durable. A start that finds it repeats the cleanup;
+//! * a snapshot that openraft rejects or no longer needs is removed like one that was installed.
+//!
+//! Elsewhere: what is fetched (`replica::snapshot_receiver`), the leader's side
+//! (`replica::snapshot_sender`), the new rows (`engine::incoming`). The chunks they reference are
+//! fetched later, like those of a claim (`repair::copies`).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use minikv_base::env::clock::Instant;
+use minikv_base::env::task::JoinHandle;
+use minikv_base::env::{clock, task};
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_base::types::KvError;
+use minikv_proto::peer::{self, ask, reply};
+use parking_lot::Mutex;
+
+use super::Group;
+use crate::raft::RaftError;
+use crate::replica::peers::Peers;
+use crate::replica::snapshot_receiver::{clean_up, mark_of, receive, remove_received};
+use crate::replica::snapshot_sender::SnapshotSource;
+use crate::replica::{Replica, SnapshotError};
+
+/// Timeout for one piece, or one batch of payloads.
+const PIECE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before a piece is requested again.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// If the leader sends nothing for this long, the installation is aborted.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for the snapshot's last entry to be applied after openraft has responded.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before the cleanup, so that a reader that has just read an old row still finds its data.
+const CLEAN_UP_DELAY: Duration = Duration::from_secs(2);
+/// Delay after a cleanup that could not read all rows or locations.
+const CLEAN_UP_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// Why a leader's snapshot was not installed. The leader offers one again, unless this replica is
+/// leaving.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum InstallError {
+    /// This node is removing its replica.
+    #[error("the replica is leaving the group")]
+    Leaving,
+    #[error("the group is not running on this node")]
+    NotRunning,
+    #[error("the snapshot request contains no vote")]
+    NoVote,
+    /// A newer snapshot is installed instead.
+    #[error("superseded by a newer snapshot")]
+    Overtaken,
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    #[error(transparent)]
+    Raft(#[from] RaftError),
+    /// openraft accepted the snapshot but did not apply it in time.
+    #[error(transparent)]
+    NotApplied(#[from] KvError),
+}
+
+impl InstallError {
+    /// Whether openraft has responded and will no longer install this snapshot.
+    fn is_final(&self) -> bool {
+        matches!(
+            self,
+            InstallError::Raft(RaftError::NewerVote { .. }) | InstallError::NotApplied(_)
+        )
+    }
+}
+
+/// The snapshot installations of one replica.
+#[derive(Default)]
+pub(crate) struct Installer {
+    current: Mutex<Option<Installation>>,
+    /// Held by the task that uses the directory into which snapshots are received.
+    receiving: tokio::sync::Mutex<()>,
+    /// The time of the last installation, if it has not been cleaned up yet.
+    to_clean_up: Mutex<Option<Instant>>,
+    /// The replica is leaving and installs no more snapshots.
+    is_closed: AtomicBool,
+}
+
+impl Group {
+    /// Aborts any installation in progress and prevents further ones, because the replica is
+    /// leaving. The snapshot directory stays locked until the guard is dropped.
+    pub async fn stop_installing(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        let installer = &self.installer;
+        installer.is_closed.store(true, Ordering::Release);
+        if let Some(current) = &*installer.current.lock() {
+            let mut progress = current.progress.lock();
+            if matches!(*progress, Progress::Fetching) {
+                current.task.abort();
+                *progress = Progress::Ended(Err(InstallError::Leaving));
+            }
+        }
+        installer.lock_directory().await
+    }
+
+    /// Cleans up after an installation from before the restart. If that fails, it is retried while
+    /// the group runs.
+    pub async fn clean_up_after_install(&self) {
+        if let Err(error) = clean_up(&self.replica).await {
+            tracing::warn!(group = %self.id, %error, "could not clean up after installing a snapshot; will retry");
+            clean_up_later(&self.replica, self.installer.clone());
+        }
+    }
+}
+
+impl Installer {
+    fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Locks the directory into which snapshots are received.
+    pub(crate) async fn lock_directory(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.receiving.lock().await
+    }
+}
+
+struct Installation {
+    from: NodeId,
+    checkpoint: u64,
+    term: u64,
+    progress: Arc<Mutex<Progress>>,
+    task: JoinHandle<()>,
+}
+
+enum Progress {
+    Fetching,
+    /// openraft has the snapshot: this can be neither stopped nor repeated.
+    Installing,
+    Ended(Result<peer::RaftVote, InstallError>),
+}
+
+impl Group {
+    /// Starts installing a leader's snapshot, or reports the progress. The leader repeats its
+    /// message until it is done.
+    pub fn install_for_peer(
+        self: &Arc<Self>,
+        from: NodeId,
+        asked: peer::Install,
+    ) -> Result<peer::Installed, InstallError> {
+        let vote = asked.vote.ok_or(InstallError::NoVote)?;
+        if self.installer.is_closed() {
+            return Err(InstallError::Leaving);
+        }
+        let mut current = self.installer.current.lock();
+        if let Some(known) = &*current {
+            // An offer from the same leader in a different term counts as a different snapshot,
+            // even if the checkpoint is the same.
+            let same =
+                (known.from, known.checkpoint, known.term) == (from, asked.checkpoint, vote.term);
+            let mut progress = known.progress.lock();
+            match &*progress {
+                Progress::Ended(ended) if same => {
+                    let ended = ended.clone();
+                    drop(progress);
+                    if ended.is_err() {
+                        // The next message starts over.
+                        *current = None;
+                    }
+                    return Ok(match ended {
+                        Ok(vote) => peer::Installed {
+                            vote: Some(vote),
+                            ..peer::Installed::default()
+                        },
+                        Err(error) => peer::Installed {
+                            vote: None,
+                            failed: error.to_string(),
+                        },
+                    });
+                }
+                Progress::Ended(_) => {}
+                Progress::Installing => return Ok(peer::Installed::default()),
+                Progress::Fetching if same || known.term > vote.term => {
+                    return Ok(peer::Installed::default());
+                }
+                // This one comes from a newer checkpoint, or a newer leader.
+                Progress::Fetching => {
+                    known.task.abort();
+                    *progress = Progress::Ended(Err(InstallError::Overtaken));
+                }
+            }
+        }
+        let progress = Arc::new(Mutex::new(Progress::Fetching));
+        let (group, shared) = (self.clone(), progress.clone());
+        let work = async move {
+            let installer = group.installer.clone();
+            let alone = installer.receiving.lock().await;
+            if installer.is_closed() {
+                return;
+            }
+            let ended = group.install(from, asked.checkpoint, asked.manifest, vote, &shared);
+            let ended = ended.await;
+            let error = ended.as_ref().err().cloned();
+            let before = std::mem::replace(&mut *shared.lock(), Progress::Ended(ended));
+            if let Some(error) = &error {
+                tracing::warn!(group = %group.id, %error, "could not install a snapshot");
+            }
+            if error.as_ref().is_none_or(InstallError::is_final) {
+                // The next snapshot does not wait for the cleanup.
+                drop(alone);
+                return clean_up_later(&group.replica, installer);
+            }
+            match before {
+                // No row references any of it, so removing its files is enough.
+                Progress::Fetching | Progress::Ended(_)
+                    if installer.to_clean_up.lock().is_none() =>
+                {
+                    if let Err(error) = remove_received(&group.replica) {
+                        tracing::warn!(group = %group.id, %error, "could not remove the files of a received snapshot");
+                    }
+                }
+                // openraft may have begun to install it, or an earlier one is not cleaned up: the directory must stay.
+                _ => {}
+            }
+        };
+        *current = Some(Installation {
+            from,
+            checkpoint: asked.checkpoint,
+            term: vote.term,
+            progress,
+            task: task::spawn_thread("install", work),
+        });
+        Ok(peer::Installed::default())
+    }
+
+    async fn install(
+        &self,
+        from: NodeId,
+        checkpoint: u64,
+        manifest: Bytes,
+        vote: peer::RaftVote,
+        progress: &Mutex<Progress>,
+    ) -> Result<peer::RaftVote, InstallError> {
+        let (Some(raft), Some(peers)) = (self.raft(), self.peers.clone()) else {
+            return Err(InstallError::NotRunning);
+        };
+        let source = LeaderCheckpoint {
+            peers,
+            from,
+            group: self.id,
+            checkpoint,
+        };
+        let received = receive(&self.replica, &source, &manifest).await?;
+        {
+            // From here on the directory must not be emptied.
+            let mut progress = progress.lock();
+            if !matches!(*progress, Progress::Fetching) {
+                return Err(InstallError::Overtaken);
+            }
+            *progress = Progress::Installing;
+        }
+        let at = mark_of(&received).map_err(SnapshotError::from)?.at;
+        let vote = raft.install(vote, received).await?;
+        // openraft ignores a snapshot whose entries it already knows to be committed. They must
+        // still be applied, because the leader interprets "done" that way.
+        let index = at.map_or(0, |at| at.index);
+        self.wait_until_applied(index, APPLY_TIMEOUT).await?;
+        Ok(vote)
+    }
+}
+
+/// Cleans up after an installation in the background, retrying until it succeeds. A later
+/// installation's cleanup covers both.
+pub(crate) fn clean_up_later(replica: &Arc<Replica>, installer: Arc<Installer>) {
+    let replica = Arc::downgrade(replica);
+    let installed = clock::now();
+    *installer.to_clean_up.lock() = Some(installed);
+    drop(task::spawn_thread("sweep", async move {
+        let mut delay = CLEAN_UP_DELAY;
+        loop {
+            clock::sleep(delay).await;
+            let _alone = installer.receiving.lock().await;
+            if installer.is_closed() || *installer.to_clean_up.lock() != Some(installed) {
+                return;
+            }
+            let Some(replica) = replica.upgrade() else {
+                return;
+            };
+            match clean_up(&replica).await {
+                Ok(()) => {
+                    *installer.to_clean_up.lock() = None;
+                    return;
+                }
+                Err(error) => {
+                    tracing::warn!(group = %replica.id, %error, "could not clean up after installing a snapshot; will retry");
+                }
+            }
+            delay = CLEAN_UP_RETRY_DELAY;
+        }
+    }));
+}
+
+/// A checkpoint on the leader's disk, fetched piece by piece.
+pub(crate) struct LeaderCheckpoint {
+    pub peers: Arc<dyn Peers>,
+    pub from: NodeId,
+    pub group: GroupId,
+    pub checkpoint: u64,
+}
+
+impl LeaderCheckpoint {
+    /// Retries until the leader responds, reports that the checkpoint is gone, or `LEADER_TIMEOUT`
+    /// expires.
+    async fn ask<T>(
+        &self,
+        what: ask::What,
+        decode: impl Fn(reply::What) -> Option<T>,
+    ) -> Result<T, SnapshotError> {
+        let deadline = clock::now() + LEADER_TIMEOUT;
+        loop {
+            let asked = self
+                .peers
+                .ask(self.from, self.group, what.clone(), PIECE_TIMEOUT);
+            let error = match asked.await {
+                Ok(reply::What::CheckpointGone(_)) => {
+                    return Err(SnapshotError::Gone(self.checkpoint));
+                }
+                Ok(answer) => match decode(answer) {
+                    Some(answer) => return Ok(answer),
+                    None => SnapshotError::Unexpected(
+                        "the response does not match the request".to_owned(),
+                    ),
+                },
+                Err(error) => error.into(),
+            };
+            if clock::now() >= deadline {
+                return Err(error);
+            }
+            clock::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+impl SnapshotSource for LeaderCheckpoint {
+    fn piece(&self, file: usize, at: u64) -> BoxFuture<'_, Result<Bytes, SnapshotError>> {
+        let what = ask::What::Piece(peer::Piece {
+            checkpoint: self.checkpoint,
+            file: file as u32,
+            at,
+        });
+        Box::pin(self.ask(what, |answer| match answer {
+            reply::What::Piece(piece) => Some(piece.bytes),
+            _ => None,
+        }))
+    }
+
+    fn payloads(
+        &self,
+        names: Vec<peer::PayloadName>,
+    ) -> BoxFuture<'_, Result<Vec<peer::Payload>, SnapshotError>> {
+        let what = ask::What::Payloads(peer::Payloads {
+            checkpoint: self.checkpoint,
+            names,
+        });
+        Box::pin(self.ask(what, |answer| match answer {
+            reply::What::Payloads(answer) => Some(answer.payloads),
+            _ => None,
+        }))
+    }
+}

@@ -1,0 +1,139 @@
+//! Reports to leaders on other nodes which stages and chunks this node's requests are using.
+//!
+//! A leader keeps this in memory only (`leader_memory`). Without these messages it would abandon an
+//! upload that comes through another node, and release chunks that a download there is still
+//! reading.
+//!
+//! Always true:
+//! * a leader receives several reports within the time after which it forgets one;
+//! * a node that drops its replica keeps reporting, because its requests in progress continue.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use minikv_base::env::clock;
+use minikv_base::ids::{GroupId, NodeId, StageId};
+use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::row;
+
+use super::Group;
+use super::registry::Registry;
+use crate::replica::peers::{PeerError, Peers};
+
+/// A leader treats a message as valid for this many intervals.
+const BELIEVED_INTERVALS: u32 = 3;
+/// Stages in one message.
+const BATCH: usize = 1000;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A quarter of the time after which a leader abandons or releases something, between a second and a minute.
+pub fn interval(abandon_after: Duration, release_after: Duration) -> Duration {
+    let shortest = abandon_after.min(release_after) / (BELIEVED_INTERVALS + 1);
+    shortest.clamp(Duration::from_secs(1), Duration::from_secs(60))
+}
+
+/// Within this time a leader learns of every reader on another node.
+pub fn heard_within(interval: Duration) -> Duration {
+    interval + ANSWER_TIMEOUT
+}
+
+/// Reports to all leaders on other nodes once per interval. Runs until dropped.
+pub async fn run(groups: std::sync::Arc<Registry>, interval: Duration) {
+    loop {
+        let since = clock::now();
+        clock::sleep(interval).await;
+        let told = groups.asked().into_iter().map(|group| async move {
+            let (stages, pins) = group.memory.in_use(since);
+            if !stages.is_empty() || !pins.is_empty() {
+                tell(&group, stages, pins, interval).await;
+            }
+        });
+        futures::future::join_all(told).await;
+    }
+}
+
+/// Reports to the current leader. A node that is not the leader responds with the leader's ID.
+async fn tell(group: &Group, stages: Vec<StageId>, pins: Vec<StageId>, interval: Duration) {
+    let (Some(peers), Some(others)) = (&group.peers, group.others()) else {
+        return;
+    };
+    let this = group.replica.node;
+    let known = match group.is_remote() {
+        true => others.next(group.id),
+        false => group.raft().and_then(|raft| raft.leader()),
+    };
+    if known == Some(this) {
+        // This node is the leader and already has the information.
+        return;
+    }
+    let mut next: VecDeque<NodeId> = known.into_iter().chain(others.nodes(group.id)).collect();
+    let mut asked = BTreeSet::new();
+    while let Some(node) = next.pop_front() {
+        if !asked.insert(node) {
+            continue;
+        }
+        let leader = tell_node(&**peers, node, group.id, (&stages, &pins), interval).await;
+        match leader {
+            Ok(leader) if leader == node || leader == this => return,
+            // The node knows no leader.
+            Ok(NodeId(0)) => {}
+            Ok(leader) => next.push_front(leader),
+            Err(error) => {
+                tracing::debug!(group = %group.id, %error, "could not report stages and chunks in use to a node");
+            }
+        }
+    }
+}
+
+/// Returns the leader according to `node`.
+async fn tell_node(
+    peers: &dyn Peers,
+    node: NodeId,
+    group: GroupId,
+    (stages, pins): (&[StageId], &[StageId]),
+    interval: Duration,
+) -> Result<NodeId, PeerError> {
+    let (mut stages, mut pins) = (stages.chunks(BATCH), pins.chunks(BATCH));
+    let mut leader = NodeId(0);
+    loop {
+        let (some_stages, some_pins) = (stages.next(), pins.next());
+        if some_stages.is_none() && some_pins.is_none() {
+            return Ok(leader);
+        }
+        let touch = ask::What::Touch(peer::Touch {
+            stages: names(some_stages),
+            pins: names(some_pins),
+            believe_ms: (interval * BELIEVED_INTERVALS).as_millis() as u64,
+        });
+        let answer = peers.ask(node, group, touch, ANSWER_TIMEOUT).await?;
+        if let reply::What::Touched(touched) = answer {
+            leader = NodeId(touched.leader);
+        }
+    }
+}
+
+fn names(stages: Option<&[StageId]>) -> Vec<row::StageName> {
+    let stages = stages.unwrap_or_default().iter();
+    stages.map(|stage| stage.to_row()).collect()
+}
+
+/// On the leader: records what another node is using.
+pub fn for_peer(group: &Group, told: peer::Touch) -> peer::Touched {
+    let stages = |names: &[row::StageName]| -> Vec<StageId> {
+        let stages = names.iter().map(|name| StageId::of_row(Some(name)));
+        stages.filter_map(Result::ok).collect()
+    };
+    for stage in stages(&told.stages) {
+        group.memory.touch(stage);
+    }
+    for stage in stages(&told.pins) {
+        let time = Duration::from_millis(told.believe_ms.min(600_000));
+        group.memory.pin_for(stage, time);
+    }
+    let raft = group.raft();
+    let leader = raft.as_ref().and_then(|raft| raft.leader());
+    peer::Touched {
+        leader: leader.map_or(0, |leader| leader.0),
+        term: raft.map_or(0, |raft| raft.status().term),
+    }
+}

@@ -1,0 +1,309 @@
+//! Reads a group through another node, which sends the rows that the read needs. A node uses this
+//! for groups that it has no replica of, and when its own replica does not respond quickly.
+//!
+//! ```text
+//!   query(look):  run `look` on the fetched rows ──> no row was missing: return its result
+//!                   ^                           └──> some were: fetch them
+//!                   └───────────────────────────────────┘
+//! ```
+//! Always true:
+//! * all rows of one result come from one linearizable view, taken after the read started. Missing
+//!   rows are fetched from the view that the replica holds; if it is gone, all rows are fetched
+//!   again from a new one;
+//! * a result that `look` computed while rows were missing is discarded;
+//! * a message is about 1 MiB long, however many rows are needed, and one read keeps at most
+//!   `MAX_BYTES` of rows;
+//! * no fetched row is kept after the read;
+//! * a read fails only if neither the local replica nor another node serves it in time. A dead node
+//!   delays it only briefly.
+//!
+//! The replica holds its view only if its response was full. Otherwise the next request fetches
+//! everything again, together with the missing rows. That fits into one message, and most reads
+//! need no second one.
+//!
+//! Elsewhere: the fetched rows (`remote_rows`), the serving replica (`read_views`), the choice of
+//! node (`other_nodes`).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::{BoxFuture, Either, select};
+use futures::stream::FuturesUnordered;
+use minikv_base::env::clock;
+use minikv_base::ids::NodeId;
+use minikv_base::steps::{self, Step};
+use minikv_base::types::KvError;
+use minikv_proto::peer::{ask, reply};
+use minikv_storage::engine::damage::{DamagedFile, RepairedFile};
+use minikv_storage::engine::export::Export;
+use minikv_storage::engine::incoming::ReceivedCheckpoint;
+use minikv_storage::engine::repair::ScrubPosition;
+use minikv_storage::engine::{
+    Batch, BeforeDurable, CheckpointInfo, Engine, EngineError, RowIter, View, unreadable,
+};
+
+use super::Group;
+use super::other_nodes::OtherNodes;
+use super::remote_rows::{MissingRows, RemoteRows};
+use crate::replica::peers::Peers;
+
+/// How long to wait for the local replica before also trying other nodes.
+const HERE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a read may take to find a responsive replica.
+const READ_TIMEOUT: Duration = Duration::from_secs(6);
+/// Timeout for one response. The replica may have to wait for a leader.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// If a node has not responded within this time, the next one is tried in parallel.
+const NEXT_AFTER: Duration = Duration::from_millis(400);
+/// Delay between two requests.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// A read that keeps needing more rows is aborted after this many requests.
+const MAX_QUESTIONS: usize = 200;
+/// Bytes of rows that one read may fetch. A page of a thousand objects with the longest metadata, all in one group, takes about
+/// 41 MiB; the parts of the largest upload take 12 MiB.
+const MAX_BYTES: usize = 64 << 20;
+
+impl Group {
+    /// A linearizable read of the group, wherever its replicas are. `look` may be called several
+    /// times.
+    pub async fn query<T>(
+        &self,
+        look: impl Fn(&dyn View) -> Result<T, EngineError>,
+    ) -> Result<T, KvError> {
+        let Some(others) = self.others() else {
+            let view = self.read().await?;
+            return look(&*view).map_err(unreadable);
+        };
+        // Boxed, so that the future of a read on a single node stays small.
+        Box::pin(self.query_anywhere(others, look)).await
+    }
+
+    /// Reads the local replica if it responds quickly, and otherwise reads through another node.
+    async fn query_anywhere<T>(
+        &self,
+        others: &OtherNodes,
+        look: impl Fn(&dyn View) -> Result<T, EngineError>,
+    ) -> Result<T, KvError> {
+        if self.is_remote() || self.is_behind() {
+            return self.query_remote(others, look).await;
+        }
+        let mut here = std::pin::pin!(self.read());
+        let answered = match clock::timeout(HERE_TIMEOUT, &mut here).await {
+            Ok(Ok(view)) => return look(&*view).map_err(unreadable),
+            Ok(Err(error)) => Some(error),
+            Err(_) => None,
+        };
+        let may_ask = !self.is_excluded() && !others.nodes(self.id).is_empty();
+        match answered {
+            Some(error) if !may_ask => Err(error),
+            Some(_) => self.query_remote(others, look).await,
+            None if !may_ask => look(&*here.await?).map_err(unreadable),
+            None => {
+                let elsewhere = std::pin::pin!(self.query_remote(others, &look));
+                match select(here, elsewhere).await {
+                    Either::Left((Ok(view), _)) => look(&*view).map_err(unreadable),
+                    Either::Left((Err(_), elsewhere)) => elsewhere.await,
+                    Either::Right((Ok(found), _)) => Ok(found),
+                    Either::Right((Err(_), here)) => look(&*here.await?).map_err(unreadable),
+                }
+            }
+        }
+    }
+
+    async fn query_remote<T>(
+        &self,
+        others: &OtherNodes,
+        look: impl Fn(&dyn View) -> Result<T, EngineError>,
+    ) -> Result<T, KvError> {
+        let peers = self.peers.as_ref();
+        let peers = peers.ok_or_else(|| self.unavailable("this node has no peers"))?;
+        let mut fetched = Fetched::default();
+        for _ in 0..MAX_QUESTIONS {
+            let (result, missing) = fetched.rows.look(&look);
+            if missing.is_empty() {
+                return result.map_err(unreadable);
+            }
+            if fetched.rows.bytes() > MAX_BYTES {
+                break;
+            }
+            let rows = self.fetch(others, &**peers, &mut fetched, missing);
+            steps::waits(Step::RemoteRows, Some(self.id), rows).await?;
+        }
+        Err(self.unavailable("the read needs too many rows from another node"))
+    }
+
+    /// Like `query`, but reads the local replica, if any, in its current state. The result may be
+    /// stale, but never older than what `query` has returned on this node.
+    pub(crate) async fn query_stale<T>(
+        &self,
+        look: impl Fn(&dyn View) -> Result<T, EngineError>,
+    ) -> Result<T, KvError> {
+        match self.is_older_than_answers() {
+            false => look(&*self.replica.view()).map_err(unreadable),
+            true => Box::pin(self.query(look)).await,
+        }
+    }
+
+    /// Fetches `missing` rows from the view that is held, or those and all of `fetched` from a new one.
+    fn fetch<'a>(
+        &'a self,
+        others: &'a OtherNodes,
+        peers: &'a dyn Peers,
+        fetched: &'a mut Fetched,
+        missing: MissingRows,
+    ) -> BoxFuture<'a, Result<(), KvError>> {
+        Box::pin(async move {
+            if let Some((node, view)) = fetched.held_view {
+                let what = ask::What::Rows(missing.to_wire(view));
+                let answer = peers.ask(node, self.id, what, ANSWER_TIMEOUT).await;
+                if let Ok(reply::What::Rows(answer)) = answer
+                    && answer.moment == view
+                    && fetched.rows.take(&missing, answer)
+                {
+                    return Ok(());
+                }
+                // A message was lost, or the view has expired.
+            }
+            let all = fetched.rows.and(missing);
+            let deadline = clock::now() + READ_TIMEOUT;
+            // Nodes without a replica are tried too. Their errors must not hide why the replicas
+            // failed.
+            let (mut member_error, mut other_error) = (None, None);
+            let mut asked = FuturesUnordered::new();
+            // The nodes that have not responded yet.
+            let mut silent = BTreeSet::new();
+            while clock::now() < deadline {
+                if let Some(node) = others.next_besides(self.id, &silent) {
+                    let what = ask::What::Rows(all.to_wire(0));
+                    let answer = peers.ask(node, self.id, what, ANSWER_TIMEOUT);
+                    silent.insert(node);
+                    asked.push(async move { (node, answer.await) });
+                }
+                let Ok(Some((node, answer))) = clock::timeout(NEXT_AFTER, asked.next()).await
+                else {
+                    // Other reads need not wait for it, either.
+                    silent.iter().for_each(|node| others.turn_from(*node));
+                    if asked.is_empty() {
+                        clock::sleep(RETRY_DELAY).await;
+                    }
+                    continue;
+                };
+                silent.remove(&node);
+                let failure = match answer {
+                    Ok(reply::What::Rows(answer)) if answer.refused.is_empty() => {
+                        others.note_seen(answer.applied);
+                        let mut new = Fetched {
+                            held_view: (answer.moment != 0).then_some((node, answer.moment)),
+                            rows: RemoteRows::default(),
+                        };
+                        if new.rows.take(&all, answer) {
+                            others.turn_to(node.0);
+                            *fetched = new;
+                            return Ok(());
+                        }
+                        "the response does not contain the requested rows".to_owned()
+                    }
+                    Ok(reply::What::Rows(answer)) => answer.refused,
+                    Ok(_) => "unexpected response".to_owned(),
+                    Err(error) => error.to_string(),
+                };
+                if others.is_placed_on(self.id, node) {
+                    member_error = Some(failure);
+                } else {
+                    other_error = Some(failure);
+                }
+                others.turn_from(node);
+                clock::sleep(RETRY_DELAY).await;
+            }
+            let why = member_error.or(other_error);
+            Err(self.unavailable(why.as_deref().unwrap_or("no other node has responded")))
+        })
+    }
+}
+
+/// The rows that a read has fetched so far.
+#[derive(Default)]
+struct Fetched {
+    rows: RemoteRows,
+    /// The node that holds the view of these rows, and the view's id there.
+    held_view: Option<(NodeId, u64)>,
+}
+
+/// The engine of a remote group. It returns an error, never "no such row".
+pub struct NoLocalRows;
+
+fn not_here() -> EngineError {
+    EngineError::GivenUp("the group has no replica on this node".to_owned())
+}
+
+impl View for NoLocalRows {
+    fn get(&self, _: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Err(not_here())
+    }
+
+    fn scan<'a>(&'a self, _: &[u8], _: &[u8]) -> RowIter<'a> {
+        Box::new(std::iter::once(Err(not_here())))
+    }
+}
+
+impl Engine for NoLocalRows {
+    fn view(&self) -> Box<dyn View> {
+        Box::new(NoLocalRows)
+    }
+
+    fn write(&self, _: Batch) -> Result<(), EngineError> {
+        Err(not_here())
+    }
+
+    fn applied(&self) -> Option<Bytes> {
+        None
+    }
+
+    fn digest(&self) -> u128 {
+        0
+    }
+
+    fn overlay_bytes(&self) -> usize {
+        0
+    }
+
+    fn checkpoint(
+        &self,
+        _: Option<BeforeDurable>,
+    ) -> BoxFuture<'static, Result<CheckpointInfo, EngineError>> {
+        Box::pin(std::future::ready(Err(not_here())))
+    }
+
+    fn durable(&self) -> CheckpointInfo {
+        CheckpointInfo::default()
+    }
+
+    fn export(&self) -> Export {
+        unreachable!("only openraft sends snapshots, and it does not run here");
+    }
+
+    fn install(
+        &self,
+        _: ReceivedCheckpoint,
+    ) -> BoxFuture<'static, Result<CheckpointInfo, EngineError>> {
+        Box::pin(std::future::ready(Err(not_here())))
+    }
+
+    fn damage(&self) -> Vec<DamagedFile> {
+        Vec::new()
+    }
+
+    fn repaired(&self) -> Vec<RepairedFile> {
+        Vec::new()
+    }
+
+    fn repair(&self) -> BoxFuture<'static, Result<Vec<RepairedFile>, EngineError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
+    fn scrub_next(&self, _: &mut ScrubPosition) -> Option<u64> {
+        None
+    }
+}

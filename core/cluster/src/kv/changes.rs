@@ -1,0 +1,148 @@
+//! The change feed over all groups: pages that resume from a token, on any node.
+//!
+//! ```text
+//!   feed_now ──> token ──> changes ──> page, next token ──> changes ──> ... nothing more: wait (`changed`)
+//!       list the keys meanwhile: any change that the listing misses comes after the token
+//! ```
+//! Always true:
+//! * the changes of a key are delivered in sequence, each at least once. Changes in different
+//!   groups are unordered;
+//! * no change after a token is missing from the pages that follow it. If one has been discarded,
+//!   the result is `TooOld`;
+//! * an unreadable group delays the changes of other groups by at most a few seconds per page.
+//!
+//! Elsewhere: what the groups keep (`state::changes`), reading one of them (`read::changes`),
+//! notifying readers (`changed`).
+
+use futures::future::{join_all, try_join_all};
+use minikv_base::types::{
+    ChangeFilter, ChangesError, ChangesPage, FeedPosition, FeedToken, KvError,
+};
+use minikv_proto::entry as wire;
+use minikv_state::answer::Answer;
+use minikv_state::cluster_version::{CHANGES, UNCOVERED};
+use minikv_state::entry::Body;
+use minikv_state::read::{self, FeedPage, FeedRead};
+use minikv_storage::engine::View;
+
+use super::Kv;
+use crate::group::Group;
+
+/// The minimum number of changes that each group keeps.
+const KEPT: u64 = 100_000;
+
+impl Kv {
+    /// A token for the current position: every change acknowledged from now on comes after it. The
+    /// groups start recording changes at the first call. Returns `Refused(Unsupported)`, naming the
+    /// command that raises the cluster version, if that version is too old.
+    pub async fn feed_now(&self) -> Result<FeedToken, KvError> {
+        let groups = self.router().data_groups()?;
+        let ends = groups.iter().map(|group| self.end_of_feed(group));
+        let ends = try_join_all(ends).await?;
+        let mut token = FeedToken::default();
+        for (group, end) in groups.iter().zip(ends) {
+            token.set(group.id, end);
+        }
+        Ok(token)
+    }
+
+    async fn end_of_feed(&self, group: &Group) -> Result<FeedPosition, KvError> {
+        if let Some(end) = group.query(read::end_of_feed).await? {
+            return Ok(end);
+        }
+        self.begin_feed(group).await?;
+        let end = group.query(read::end_of_feed).await?;
+        end.ok_or_else(|| {
+            KvError::Unavailable(format!("{} is not recording changes yet", group.id))
+        })
+    }
+
+    async fn begin_feed(&self, group: &Group) -> Result<(), KvError> {
+        self.router().require_version(CHANGES).await?;
+        // Not `may_write`: that would raise the version of a single node, and end its rollback window, for an optional field.
+        let record_uncovered = self.router().cluster_cache.version() >= UNCOVERED;
+        keep_changes(group, record_uncovered).await
+    }
+
+    /// Changes after a token. `limit` is divided evenly among the groups, with at least one for
+    /// each.
+    pub async fn changes(
+        &self,
+        after: &FeedToken,
+        filter: &ChangeFilter,
+        limit: usize,
+    ) -> Result<ChangesPage, ChangesError> {
+        let groups = self.router().data_groups()?;
+        if !after.is_of(|id| groups.iter().any(|group| group.id == id)) {
+            return Err(ChangesError::TooOld);
+        }
+        let share = (limit / groups.len().max(1)).max(1);
+        let reads = groups
+            .iter()
+            .map(|group| changes_of(group, after.position(group.id), filter, share));
+        let mut page = ChangesPage {
+            changes: Vec::new(),
+            next: after.clone(),
+            more: false,
+        };
+        let mut failed = None;
+        for (group, read) in groups.iter().zip(join_all(reads).await) {
+            match read {
+                Ok(of_group) => {
+                    page.more |= of_group.next < of_group.end;
+                    let next =
+                        minikv_base::planted!("token-skips-a-group", of_group.end, of_group.next);
+                    page.next.set(group.id, next);
+                    page.changes.extend(of_group.changes);
+                }
+                Err(ChangesError::TooOld) => return Err(ChangesError::TooOld),
+                Err(error) => failed = Some(error),
+            }
+        }
+        page.more |= failed.is_some();
+        match failed {
+            Some(error) if page.next == *after => Err(error),
+            _ => Ok(page),
+        }
+    }
+}
+
+/// Makes a feed that was started before cluster version 6 record what removals uncover. The cluster must have that version.
+pub async fn upgrade_feed(group: &Group) -> Result<(), KvError> {
+    if group.query_stale(read::feed_needs_upgrade).await? {
+        keep_changes(group, true).await?;
+    }
+    Ok(())
+}
+
+async fn keep_changes(group: &Group, record_uncovered: bool) -> Result<(), KvError> {
+    let body = Body::KeepChanges(wire::KeepChanges {
+        limit: KEPT,
+        record_uncovered,
+    });
+    match group.propose_idempotent(body).await? {
+        Answer::Done(_) => Ok(()),
+        Answer::Refused(why) => Err(why.into()),
+        Answer::TryAgain(why) => Err(KvError::Unavailable(format!("{}: {why}", group.id))),
+    }
+}
+
+async fn changes_of(
+    group: &Group,
+    from: FeedPosition,
+    filter: &ChangeFilter,
+    most: usize,
+) -> Result<FeedPage, ChangesError> {
+    let look = |view: &dyn View| read::changes(view, group.id, from, filter, most);
+    let mut found = group.query_stale(look).await?;
+    if found == FeedRead::Behind {
+        // The token comes from a node whose replica is ahead of the local one.
+        found = group.query(look).await?;
+    }
+    match found {
+        FeedRead::Page(page) => Ok(page),
+        // `Behind` means that the store was restored from an older copy, or that the token is from
+        // another store.
+        FeedRead::TooOld | FeedRead::Behind => Err(ChangesError::TooOld),
+    }
+}

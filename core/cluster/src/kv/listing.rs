@@ -1,0 +1,186 @@
+//! Lists a bucket: each group lists its own shards, and the pages are merged.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minikv_base::ids::VShard;
+use minikv_base::types::{
+    Bucket, KvError, ListPage, ListPoint, ListRequest, UploadsItem, UploadsPage, UploadsRequest,
+};
+use minikv_state::list_merge::{Merge, Next, covers_all};
+use minikv_state::read::{self, Decisions, Lookup};
+use minikv_state::{list_uploads, list_versions};
+use minikv_storage::engine::View;
+
+use super::Kv;
+use crate::group::Group;
+use crate::txn::resolver;
+
+/// Maximum attempts to read a page while the shard map is changing and the groups do not cover all
+/// shards.
+const MAX_READS: usize = 8;
+/// Extra items requested from each group beyond its even share, in standard deviations of that
+/// share. With this margin, 90% of pages need only one round.
+const EXTRA_DEVIATIONS: f64 = 2.5;
+/// Items per request to a remote group when prefixes are rolled up. Each seek past a large prefix
+/// is a request to another node, and a read may make only a limited number of them.
+const MAX_ROLLED_UP_REMOTE: usize = 32;
+
+impl Kv {
+    /// One page of a bucket's keys or versions, in key order (versions of a key newest first).
+    pub async fn list(&self, bucket: &Bucket, request: ListRequest) -> Result<ListPage, KvError> {
+        for _ in 0..MAX_READS {
+            if let Some(page) = self.list_once(bucket, &request).await? {
+                return Ok(page);
+            }
+            self.router().reload_map().await?;
+        }
+        Err(KvError::Unavailable(
+            "the shard map is changing too quickly".to_owned(),
+        ))
+    }
+
+    async fn list_once(
+        &self,
+        bucket: &Bucket,
+        request: &ListRequest,
+    ) -> Result<Option<ListPage>, KvError> {
+        let groups = self.router().data_groups()?;
+        let owned = self.owned_vshards(&groups).await?;
+        if !covers_all(&owned) {
+            return Ok(None);
+        }
+        let max = request.max.clamp(1, 1000) as usize;
+        let from = ListPoint {
+            after: request.after.clone(),
+            after_version: request.after_version,
+            after_hidden: request.after_hidden,
+        };
+        let mut merge = Merge::new(groups.len(), from, max, request.versions);
+        let mut share = share_of(max, groups.len());
+        loop {
+            match merge.step() {
+                Next::Page(page) => return Ok(Some(page)),
+                Next::Ask(asks) => {
+                    for (at, from) in asks {
+                        let is_remote = groups[at].is_remote();
+                        let most = match is_remote && !request.delimiter.is_empty() {
+                            true => MAX_ROLLED_UP_REMOTE,
+                            false => max + 1,
+                        };
+                        let ask = ListRequest {
+                            after: from.after,
+                            after_version: from.after_version,
+                            after_hidden: from.after_hidden,
+                            max: share.min(most) as u32,
+                            ..request.clone()
+                        };
+                        merge.feed(
+                            at,
+                            self.list_group(&groups[at], &owned[at], bucket, &ask)
+                                .await?,
+                        );
+                    }
+                    share = share_of(max - merge.item_count(), groups.len());
+                }
+            }
+        }
+    }
+
+    async fn owned_vshards(&self, groups: &[Arc<Group>]) -> Result<Vec<Vec<VShard>>, KvError> {
+        let mut owned = Vec::with_capacity(groups.len());
+        for group in groups {
+            let vshards = minikv_base::planted!(
+                "list-without-round",
+                group.query_stale(read::vshards).await?,
+                group.query(read::vshards).await?
+            );
+            owned.push(vshards.iter().map(|owned| owned.vshard).collect());
+        }
+        Ok(owned)
+    }
+
+    async fn list_group(
+        &self,
+        group: &Group,
+        vshards: &[VShard],
+        bucket: &Bucket,
+        request: &ListRequest,
+    ) -> Result<ListPage, KvError> {
+        let mut decisions = Decisions::new();
+        loop {
+            let look = |view: &dyn View| {
+                list_versions::page(view, vshards, bucket.id, request, &decisions)
+            };
+            let page = minikv_base::planted!(
+                "list-without-round",
+                group.query_stale(look).await?,
+                group.query(look).await?
+            );
+            match page {
+                Lookup::Known(page) => return Ok(page),
+                Lookup::Undecided(txns) => {
+                    resolver::learn_decisions(self.router(), group, &txns, &mut decisions).await?
+                }
+            }
+        }
+    }
+
+    /// Open uploads of a bucket.
+    pub async fn uploads(
+        &self,
+        bucket: &Bucket,
+        request: UploadsRequest,
+    ) -> Result<UploadsPage, KvError> {
+        let groups = self.router().data_groups()?;
+        let owned = self.owned_vshards(&groups).await?;
+        let mut pages = Vec::with_capacity(groups.len());
+        for (group, vshards) in groups.iter().zip(&owned) {
+            let page = group.query(|view| list_uploads::page(view, vshards, bucket.id, &request));
+            pages.push(page.await?);
+        }
+        Ok(merge_uploads(pages, request.max.clamp(1, 1000) as usize))
+    }
+}
+
+/// The number of items to request from each group to get `max` in total. Keys are hashed across the
+/// groups, so the standard deviation of a group's share is about the square root of the even share.
+fn share_of(max: usize, groups: usize) -> usize {
+    let even = max as f64 / groups as f64;
+    (even + EXTRA_DEVIATIONS * even.sqrt()).ceil() as usize + 1
+}
+
+/// The first `max` items across all pages. The result stops at the end of any truncated page,
+/// because that group may have more items immediately after it.
+fn merge_uploads(pages: Vec<UploadsPage>, max: usize) -> UploadsPage {
+    let name = |item: &UploadsItem| match item {
+        UploadsItem::Upload(upload) => upload.key.clone(),
+        UploadsItem::Prefix(prefix) => prefix.clone(),
+    };
+    let known_up_to: Option<Bytes> = pages
+        .iter()
+        .filter(|page| page.truncated)
+        .filter_map(|page| page.items.last().map(name))
+        .min();
+    // All uploads of a key are in one group, already sorted. A prefix may appear in several groups.
+    let mut lines: BTreeMap<Bytes, Vec<UploadsItem>> = BTreeMap::new();
+    let mut truncated = known_up_to.is_some();
+    for item in pages.into_iter().flat_map(|page| page.items) {
+        let key = name(&item);
+        if known_up_to.as_ref().is_some_and(|end| key > *end) {
+            continue;
+        }
+        let line = lines.entry(key).or_default();
+        let is_listed = matches!(item, UploadsItem::Prefix(_)) && !line.is_empty();
+        if !is_listed {
+            line.push(item);
+        }
+    }
+    let mut items: Vec<UploadsItem> = lines.into_values().flatten().collect();
+    if items.len() > max {
+        items.truncate(max);
+        truncated = true;
+    }
+    UploadsPage { items, truncated }
+}

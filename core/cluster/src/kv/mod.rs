@@ -1,0 +1,309 @@
+//! The core's API: every operation that a gateway can request from the store.
+//!
+//! Always true:
+//! * Every result is linearizable. A LIST page shows each key as it was at some point between
+//!   request and response.
+//! * A write that returns `Ok` is durable.
+//! * A rejection is final and has no effect. `Unavailable`, `SlowDown` and `NoRoom` mean that
+//!   nothing changed and the caller can retry later. `Unknown` means that the write may or may not
+//!   have happened; the core never proposes it again.
+//!
+//! A `Bucket` is a copy of the bucket state that a request is planned against. If that state has
+//! changed, apply detects the stale epoch and the request is replanned here (`plan`), transparently
+//! to the gateway.
+
+mod changed;
+pub mod changes;
+mod get;
+mod listing;
+mod objects;
+mod plan;
+mod quota;
+mod renew;
+mod stage;
+mod transact;
+mod uploads;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+pub use changed::Changed;
+use minikv_base::ids::{BucketId, TenantId};
+use minikv_base::jobs::Jobs;
+pub use minikv_base::types::*;
+pub use minikv_state::cluster_version::{
+    BLOCKED_ENCRYPTION, ClusterVersion, ORIGINS, POLICY_DIALECTS, TENANT_DESTINATIONS,
+};
+use minikv_state::read;
+pub use minikv_storage::engine::EngineError;
+pub use stage::StageWriter;
+pub use transact::MAX_INLINE_TOGETHER;
+
+use self::changed::LookOut;
+pub use crate::directory::identity::IdentityView;
+use crate::shard::router::Router;
+use crate::store::Store;
+use crate::txn::driver;
+
+/// A handle to the store through one node. Cheap to clone.
+#[derive(Clone)]
+pub struct Kv {
+    inner: Arc<Inner>,
+    recheck: Option<Recheck>,
+    origin: Bytes,
+}
+
+/// Decides whether a write is still allowed after the bucket's state has changed.
+pub type Recheck = Arc<dyn Fn(&Bucket) -> bool + Send + Sync>;
+
+pub struct Inner {
+    pub router: Arc<Router>,
+    pub store: Arc<Store>,
+    pub chunk_bytes: u32,
+    pub inline_bytes: usize,
+    pub look_out: LookOut,
+}
+
+impl Kv {
+    pub fn new(inner: Inner) -> Kv {
+        Kv {
+            inner: Arc::new(inner),
+            recheck: None,
+            origin: Bytes::new(),
+        }
+    }
+
+    /// Returns a handle that calls `recheck` with the new bucket state before replanning a write
+    /// whose bucket has changed. If it returns false, the write fails with `Refused(Forbidden)` and
+    /// changes nothing.
+    pub fn with_recheck(&self, recheck: Recheck) -> Kv {
+        Kv {
+            inner: self.inner.clone(),
+            recheck: Some(recheck),
+            origin: self.origin.clone(),
+        }
+    }
+
+    /// Returns a handle whose writes record `origin` in the change feed (`KeyChange::origin`).
+    /// Takes effect from cluster version 7.
+    pub fn with_origin(self, origin: Bytes) -> Kv {
+        Kv { origin, ..self }
+    }
+
+    fn origin(&self) -> Bytes {
+        // An optional field must not make a write raise a single node's version, which would end
+        // its rollback window.
+        if !self.origin.is_empty() && self.cluster_version() >= ORIGINS {
+            self.origin.clone()
+        } else {
+            Bytes::new()
+        }
+    }
+
+    /// The cluster version as this node knows it. Sends no request.
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.router().cluster_cache.version()
+    }
+
+    /// Succeeds if the cluster supports this version. A single node raises its version
+    /// automatically; a cluster returns `Refused(Unsupported)` with the command that raises it.
+    pub async fn require_version(&self, needed: ClusterVersion) -> Result<(), KvError> {
+        self.router().require_version(needed).await
+    }
+
+    /// The result of `recheck` for this bucket state, or true if no `recheck` is set.
+    pub fn still_may(&self, changed: &Bucket) -> bool {
+        self.recheck.as_ref().is_none_or(|may| may(changed))
+    }
+
+    fn router(&self) -> &Arc<Router> {
+        &self.inner.router
+    }
+
+    /// Unix time in milliseconds, from this node's clock or, if that is wrong, from the clocks of
+    /// the cluster's majority.
+    pub fn now_ms(&self) -> u64 {
+        self.router().cluster_cache.now_ms()
+    }
+
+    /// The background jobs of this node.
+    pub fn jobs(&self) -> &Jobs {
+        &self.router().jobs
+    }
+
+    // ---- buckets ----
+
+    /// Returns once every group has the bucket's state.
+    pub async fn create_bucket(&self, create: CreateBucket) -> Result<Bucket, CreateBucketError> {
+        self.router().create_bucket(create).await
+    }
+
+    /// The bucket's state. `None` is based on a linearizable read of group 0.
+    pub async fn bucket(&self, name: &str) -> Result<Option<Bucket>, KvError> {
+        self.router().bucket(name).await
+    }
+
+    /// The bucket's state and the identity revision, in one linearizable read of group 0. Costs
+    /// little more than `bucket`.
+    pub async fn bucket_and_identity(&self, name: &str) -> Result<(Option<Bucket>, u64), KvError> {
+        self.router().bucket_and_identity(name).await
+    }
+
+    /// All buckets of a tenant, sorted by their names.
+    pub async fn buckets(&self, tenant: TenantId) -> Result<Vec<Bucket>, KvError> {
+        self.router().buckets(tenant).await
+    }
+
+    /// The buckets of all tenants, sorted by their names.
+    pub async fn all_buckets(&self) -> Result<Vec<Bucket>, KvError> {
+        self.router().all_buckets().await
+    }
+
+    /// Deletes a bucket that has no versions or delete markers, and aborts its open uploads. Fails
+    /// with `Refused(NoSuchBucket | BucketNotEmpty)`.
+    pub async fn delete_bucket(&self, name: &str) -> Result<(), KvError> {
+        driver::delete_bucket(self.router(), name, |_| true).await
+    }
+
+    /// Like `delete_bucket`, but only if the name still refers to the bucket with this ID.
+    pub async fn delete_this_bucket(&self, name: &str, id: BucketId) -> Result<(), KvError> {
+        let is_meant = |bucket: &Bucket| bucket.id == id && self.still_may(bucket);
+        driver::delete_bucket(self.router(), name, is_meant).await
+    }
+
+    /// Changes versioning, object lock, owner or settings. `change` is called with the current
+    /// state, and again if that changes concurrently. Changes to the ID, name, tenant, creation
+    /// time or epoch are ignored, and object lock cannot be disabled. `Refused(LockNeedsVersions)`:
+    /// a bucket with object lock must have versioning enabled.
+    pub async fn change_bucket(
+        &self,
+        name: &str,
+        change: impl Fn(&mut Bucket) + Send,
+    ) -> Result<Bucket, KvError> {
+        let may = self.recheck.as_deref();
+        self.router().change_bucket(name, may, change).await
+    }
+
+    /// The bucket's usage: all versions, parts and open stages. Groups are queried one at a time,
+    /// so under concurrent writes the sum is not a point-in-time value.
+    pub async fn usage(&self, bucket: &Bucket) -> Result<Usage, KvError> {
+        let mut usage = Usage::default();
+        for group in self.router().data_groups()? {
+            let here = group
+                .query(|view| read::bucket_usage(view, bucket.id))
+                .await?;
+            usage.add(&Usage::of_row(&here));
+        }
+        Ok(usage)
+    }
+
+    // ---- tenants and credentials ----
+
+    /// Returns the tenant with this name, creating it if necessary. `default` always exists and is
+    /// `TenantId(1)`.
+    pub async fn ensure_tenant(&self, name: &str) -> Result<TenantId, KvError> {
+        self.router().ensure_tenant(name).await
+    }
+
+    /// Returns `None` if a tenant with this name already exists.
+    pub async fn create_tenant(
+        &self,
+        name: &str,
+        settings: Bytes,
+    ) -> Result<Option<TenantId>, KvError> {
+        self.router().create_tenant(name, settings).await
+    }
+
+    /// Reads users, access keys and policies from one linearizable view of group 0. `look` may run
+    /// more than once, and on incomplete rows; only its last result is used.
+    pub async fn identities<T>(
+        &self,
+        look: impl Fn(&IdentityView<'_>) -> Result<T, EngineError>,
+    ) -> Result<T, KvError> {
+        self.router().identities(look).await
+    }
+
+    /// Changes a user, access key or policy. `plan` sees a linearizable view, and its change is
+    /// committed only if that view is still current; otherwise `plan` runs again. Returns the
+    /// result of its last run.
+    pub async fn change_identity<T, E: From<KvError>>(
+        &self,
+        plan: impl Fn(&IdentityView<'_>) -> Result<Result<(IdentityChange, T), E>, EngineError>,
+    ) -> Result<T, E> {
+        self.router().change_identity(plan).await
+    }
+
+    pub async fn root_credentials(&self) -> Result<Credentials, KvError> {
+        self.router().root_credentials().await
+    }
+
+    /// Returns `None` if the key does not exist.
+    pub async fn access_key(&self, access_key: &str) -> Result<Option<AccessKey>, KvError> {
+        let found = self.router().credential(access_key).await?;
+        Ok(found.map(|credential| AccessKey {
+            secret_key: credential.secret,
+            tenant: TenantId(credential.tenant),
+            is_root: credential.root,
+            settings: credential.settings,
+        }))
+    }
+
+    // ---- cluster-wide secrets ----
+
+    /// The cluster-wide secret with this name, from a linearizable read.
+    pub async fn secret(&self, name: &str) -> Result<SharedSecret, KvError> {
+        self.router().secret(name).await
+    }
+
+    /// Replaces a secret if it still has this revision (0 means absent). Returns whether it was
+    /// replaced.
+    pub async fn set_secret(
+        &self,
+        name: &str,
+        revision: u64,
+        value: Bytes,
+    ) -> Result<bool, KvError> {
+        self.router().set_secret(name, revision, value).await
+    }
+
+    // ---- the gateway's own rows ----
+
+    /// One row of a shared table, from a linearizable read.
+    pub async fn shared_row(
+        &self,
+        table: SharedTable,
+        key: &[u8],
+    ) -> Result<Option<SharedRow>, KvError> {
+        self.router().shared_row(table, key).await
+    }
+
+    /// All keys and values of a table, sorted by key.
+    pub async fn shared_rows(&self, table: SharedTable) -> Result<Vec<(Bytes, Bytes)>, KvError> {
+        self.router().shared_rows(table).await
+    }
+
+    /// Replaces a row if it still has this revision (0 means absent). `None` deletes it. Returns
+    /// whether it was changed.
+    pub async fn put_shared_row(
+        &self,
+        table: SharedTable,
+        key: Bytes,
+        revision: u64,
+        value: Option<Bytes>,
+    ) -> Result<bool, KvError> {
+        let router = self.router();
+        router.put_shared_row(table, key, revision, value).await
+    }
+
+    /// The store's unique ID: 32 hex digits, identical on all nodes and never changed.
+    pub async fn store_id(&self) -> Result<String, KvError> {
+        self.router().store_id().await
+    }
+
+    /// For work that one node does for the whole cluster: `Some` on the leader of group 0, and
+    /// briefly on a former leader. Reads of group 0 return the same results as long as the number
+    /// is unchanged. Costs nothing.
+    pub fn led_directory(&self) -> Option<u64> {
+        self.router().led_directory()
+    }
+}

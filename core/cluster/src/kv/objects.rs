@@ -1,0 +1,447 @@
+//! Writes, looks up and deletes objects, and copies them within a shard.
+
+use bytes::Bytes;
+use minikv_base::env::task;
+use minikv_base::types::{
+    Bucket, Conditions, Deleted, KvError, LockChange, NewContent, NewVersion, Refusal, Version,
+    VersionSelector, Written,
+};
+use minikv_proto::entry as wire;
+use minikv_state::answer::Done;
+use minikv_state::cluster_version::{REPLACES_TAGS, REVISIONS};
+use minikv_state::entry::{self, Body};
+use minikv_state::lock;
+use minikv_state::read::{self, Decisions, Lookup};
+use minikv_storage::log::WriteKind;
+
+use super::Kv;
+use super::plan::{Outcome, Plan};
+use crate::chunk::put::abandon;
+use crate::chunk::replicate;
+use crate::txn::resolver;
+
+impl Kv {
+    /// Writes a new version. `new.size` must be the content's length.
+    pub async fn put(
+        &self,
+        bucket: &Bucket,
+        key: Bytes,
+        new: NewVersion,
+        content: NewContent,
+        conditions: Conditions,
+    ) -> Result<Written, KvError> {
+        let to_check = minikv_base::planted!(
+            "conditions-checked-by-the-gateway",
+            self.check_before_write(bucket, &key, conditions).await?,
+            conditions
+        );
+        let ready = match self.prepare_for(&to_check).await {
+            Ok(()) => self.may_have_ttl(&new).await,
+            not_ready => not_ready,
+        };
+        if let Err(error) = ready {
+            Box::pin(self.abandon(content)).await;
+            return Err(error);
+        }
+        let conditions = entry::conditions(&to_check);
+        let version = entry::new_version(&new);
+        let mut claim = Claim::new(self, content)?;
+        let mut plan = Plan::new(self, bucket, &key)?;
+        let outcome = claim.run(&mut plan, |target, content| {
+            Body::Put(wire::Put {
+                target: Some(target),
+                conditions: conditions.clone(),
+                version: version.clone(),
+                content,
+            })
+        });
+        let outcome = outcome.await;
+        claim.clean_up(&plan, &outcome);
+        match outcome? {
+            Done::Written(written) => Ok(written),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Rejects a revision condition unless every node in the cluster supports it.
+    pub(super) async fn prepare_for(&self, conditions: &Conditions) -> Result<(), KvError> {
+        match conditions.if_match_revision {
+            None => Ok(()),
+            // Boxed, because it is rare and would make every write's future larger.
+            Some(_) => Box::pin(self.router().require_version(REVISIONS)).await,
+        }
+    }
+
+    /// Finds a version, which may be a delete marker (the gateway then responds with 404 or 405).
+    /// `None`: it definitely does not exist.
+    pub async fn head(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        which: &VersionSelector,
+    ) -> Result<Option<Version>, KvError> {
+        let key = Bytes::copy_from_slice(key);
+        let group = self.router().route(bucket.id, &key)?.group;
+        let mut decisions = Decisions::new();
+        loop {
+            let look = group.query(|view| read::version(view, bucket.id, &key, which, &decisions));
+            match look.await? {
+                Lookup::Known(version) => return Ok(version),
+                Lookup::Undecided(txns) => {
+                    resolver::learn_decisions(self.router(), &group, &txns, &mut decisions).await?
+                }
+            }
+        }
+    }
+
+    /// `Current` removes the object or adds a delete marker, depending on the bucket's versioning.
+    /// `Null` and `Id` remove that version permanently. Deleting a missing version is not an error
+    /// (`existed: false`) unless a condition requires it to exist. `Refused(Locked)`: object lock
+    /// protects the version.
+    pub async fn delete(
+        &self,
+        bucket: &Bucket,
+        key: Bytes,
+        which: VersionSelector,
+        conditions: Conditions,
+    ) -> Result<Deleted, KvError> {
+        self.delete_with_bypass(bucket, key, which, conditions, false)
+            .await
+    }
+
+    /// Like `delete`. With `bypass_governance`, a retention of mode GOVERNANCE does not protect the version.
+    pub async fn delete_with_bypass(
+        &self,
+        bucket: &Bucket,
+        key: Bytes,
+        which: VersionSelector,
+        conditions: Conditions,
+        bypass_governance: bool,
+    ) -> Result<Deleted, KvError> {
+        self.prepare_for(&conditions).await?;
+        let conditions = entry::conditions(&conditions);
+        let mut plan = Plan::new(self, bucket, &key)?;
+        let version = match &which {
+            VersionSelector::Current => None,
+            VersionSelector::Null => Some(wire::delete_version::Version::Null(true)),
+            VersionSelector::Id(id) => match id.open(plan.route.vshard) {
+                Some(seq) => Some(wire::delete_version::Version::Seq(seq)),
+                // This ID was never issued.
+                None if conditions.is_some() => return Err(Refusal::NoSuchVersion.into()),
+                None => return Ok(Deleted::default()),
+            },
+        };
+        let outcome = plan.run(WriteKind::Releasing, &[], |target| match &version {
+            None => Body::Delete(wire::Delete {
+                target: Some(target),
+                conditions: conditions.clone(),
+            }),
+            Some(version) => Body::DeleteVersion(wire::DeleteVersion {
+                target: Some(target),
+                conditions: conditions.clone(),
+                version: Some(*version),
+                bypass_governance,
+            }),
+        });
+        match outcome.await?.done()? {
+            Done::Deleted(deleted) => Ok(deleted),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Replaces a version's tags without creating a new version.
+    /// `Refused(NoSuchKey | NoSuchVersion)`: the version does not exist or is a delete marker.
+    pub async fn set_tags(
+        &self,
+        bucket: &Bucket,
+        key: Bytes,
+        which: VersionSelector,
+        tags: Bytes,
+    ) -> Result<Written, KvError> {
+        self.change_tags(bucket, key, which, tags, None).await
+    }
+
+    /// Like `set_tags`, for callers that change only some tags. `Refused(PreconditionFailed)`: the
+    /// tags no longer match those in `version`, and nothing was changed. Requires
+    /// `can_replace_tags`.
+    pub async fn replace_tags(
+        &self,
+        bucket: &Bucket,
+        version: &Version,
+        tags: Bytes,
+    ) -> Result<Written, KvError> {
+        let (key, which) = (version.key.clone(), VersionSelector::Id(version.id));
+        let old = Some(version.new.tags.clone());
+        self.change_tags(bucket, key, which, tags, old).await
+    }
+
+    /// Whether every node in the cluster supports `replace_tags`. A single node raises its version
+    /// here.
+    pub async fn can_replace_tags(&self) -> bool {
+        self.router().raise_version_if_alone(REPLACES_TAGS).await
+    }
+
+    async fn change_tags(
+        &self,
+        bucket: &Bucket,
+        key: Bytes,
+        which: VersionSelector,
+        tags: Bytes,
+        replaces: Option<Bytes>,
+    ) -> Result<Written, KvError> {
+        let mut plan = Plan::new(self, bucket, &key)?;
+        let version = match &which {
+            VersionSelector::Current => None,
+            VersionSelector::Null => Some(wire::set_tags::Version::Null(true)),
+            VersionSelector::Id(id) => {
+                // An ID that was never issued fails to decode.
+                let seq = id.open(plan.route.vshard).ok_or(Refusal::NoSuchVersion)?;
+                Some(wire::set_tags::Version::Seq(seq))
+            }
+        };
+        // Removing tags frees space.
+        let kind = if tags.is_empty() {
+            WriteKind::Releasing
+        } else {
+            WriteKind::Ordinary
+        };
+        let outcome = plan.run(kind, &[], |target| {
+            Body::SetTags(wire::SetTags {
+                target: Some(target),
+                version,
+                tags: tags.clone(),
+                replaces: replaces.clone(),
+            })
+        });
+        match outcome.await?.done()? {
+            Done::Written(written) => Ok(written),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Changes a version's lock without creating a new version. `Refused(Locked)`: the current lock
+    /// forbids the change; `NoLock`: the bucket has no object lock; `NoSuchKey | NoSuchVersion`: as
+    /// for `set_tags`.
+    pub async fn set_lock(
+        &self,
+        bucket: &Bucket,
+        key: Bytes,
+        which: VersionSelector,
+        change: LockChange,
+        bypass_governance: bool,
+    ) -> Result<Written, KvError> {
+        let mut plan = Plan::new(self, bucket, &key)?;
+        let version = match &which {
+            VersionSelector::Current => None,
+            VersionSelector::Null => Some(wire::set_lock::Version::Null(true)),
+            VersionSelector::Id(id) => {
+                let seq = id.open(plan.route.vshard).ok_or(Refusal::NoSuchVersion)?;
+                Some(wire::set_lock::Version::Seq(seq))
+            }
+        };
+        let change = match change {
+            LockChange::Hold(on) => wire::set_lock::Change::Hold(on),
+            LockChange::Retention(new) => wire::set_lock::Change::Retention(lock::retention(new)),
+        };
+        // On a full disk, a lock may have to be lifted before anything can be deleted.
+        let outcome = plan.run(WriteKind::Releasing, &[], |target| {
+            Body::SetLock(wire::SetLock {
+                target: Some(target),
+                version,
+                change: Some(change),
+                bypass_governance,
+            })
+        });
+        match outcome.await?.done()? {
+            Done::Written(written) => Ok(written),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Copies without moving data if source and target are in the same shard, as they always are
+    /// for a copy onto itself. Otherwise returns `None`, and the gateway copies the data.
+    /// `Refused(NoSuchVersion)`: the source was deleted or replaced concurrently and must be read
+    /// again.
+    pub async fn copy_within(
+        &self,
+        source: &Version,
+        bucket: &Bucket,
+        key: Bytes,
+        new: NewVersion,
+        conditions: Conditions,
+    ) -> Result<Option<Written>, KvError> {
+        let mut plan = Plan::new(self, bucket, &key)?;
+        let from = self.router().route(source.bucket, &source.key)?;
+        if from.vshard != plan.route.vshard {
+            return Ok(None);
+        }
+        let seq = source.id.open(from.vshard).ok_or(Refusal::NoSuchVersion)?;
+        self.may_have_ttl(&new).await?;
+        let conditions = entry::conditions(&conditions);
+        let version = entry::new_version(&new);
+        loop {
+            let source_epoch = match source.bucket == plan.bucket.id {
+                true => plan.bucket.epoch,
+                false => {
+                    let of = self.router().bucket_by_id(source.bucket).await?;
+                    of.ok_or(Refusal::NoSuchBucket)?.epoch
+                }
+            };
+            let body = Body::Copy(wire::Copy {
+                target: Some(plan.target()),
+                conditions: conditions.clone(),
+                version: version.clone(),
+                source_bucket: source.bucket.0,
+                source_epoch,
+                source_key: source.key.clone(),
+                source_seq: seq,
+            });
+            let group = plan.route.group.clone();
+            let answer = group.propose(body, &[], WriteKind::Ordinary).await?;
+            match plan.outcome_of(answer).await? {
+                Some(Outcome::Done(Done::Written(written))) => return Ok(Some(written)),
+                Some(Outcome::SourceChanged) => return Err(Refusal::NoSuchVersion.into()),
+                Some(Outcome::Done(other)) => return Err(unexpected(&other)),
+                Some(Outcome::PartsChanged | Outcome::StalePlacement) | None => {}
+            }
+        }
+    }
+}
+
+/// Maximum attempts to claim content while the group's membership keeps changing.
+const MAX_CLAIMS: usize = 4;
+
+/// The content of a new version or part, as an entry carries it.
+pub(super) struct Claim {
+    pub payload: Bytes,
+    pub content: Option<wire::NewContent>,
+    staged: Option<minikv_base::types::Staged>,
+}
+
+impl Claim {
+    pub(super) fn new(kv: &Kv, content: NewContent) -> Result<Claim, KvError> {
+        let claim = Claim::of(content);
+        claim.check_inline(kv)?;
+        Ok(claim)
+    }
+
+    /// The caller must still call `check_inline`.
+    pub(super) fn of(content: NewContent) -> Claim {
+        match content {
+            NewContent::Inline(payload) => Claim {
+                content: entry::inline(&payload),
+                payload,
+                staged: None,
+            },
+            // The body was empty, so the stage is not needed.
+            NewContent::Staged(staged) if staged.run.len == 0 => Claim {
+                payload: Bytes::new(),
+                content: None,
+                staged: Some(staged),
+            },
+            NewContent::Staged(staged) => Claim {
+                payload: Bytes::new(),
+                content: entry::staged(&staged),
+                staged: Some(staged),
+            },
+        }
+    }
+
+    pub(super) fn check_inline(&self, kv: &Kv) -> Result<(), KvError> {
+        match self.payload.len() > kv.inner.inline_bytes {
+            true => {
+                let what = "inline data exceeds the size limit".to_owned();
+                Err(Refusal::Unsupported(what).into())
+            }
+            false => Ok(()),
+        }
+    }
+
+    /// The staged value, if any. Includes an empty value, whose stage is not needed.
+    pub(super) fn staged(&self) -> Option<&minikv_base::types::Staged> {
+        self.staged.as_ref()
+    }
+
+    /// Replaces the staged value with the same chunks on more replicas.
+    pub(super) fn replace(&mut self, staged: minikv_base::types::Staged) {
+        self.content = entry::staged(&staged);
+        self.staged = Some(staged);
+    }
+
+    /// Proposes the command that `make` builds from the target and content until it has a final
+    /// result. If replicas without the chunks have joined in the meantime, sends them the chunks
+    /// and claims again.
+    pub(super) async fn run(
+        &mut self,
+        plan: &mut Plan<'_>,
+        make: impl Fn(wire::Target, Option<wire::NewContent>) -> Body,
+    ) -> Result<Done, KvError> {
+        for _ in 0..MAX_CLAIMS {
+            let content = &self.content;
+            let outcome = plan.run(WriteKind::Ordinary, &self.payload, |target| {
+                make(target, content.clone())
+            });
+            let outcome = outcome.await?;
+            let (Outcome::StalePlacement, Some(staged)) = (&outcome, &mut self.staged) else {
+                return outcome.done();
+            };
+            let group = &plan.route.group;
+            // This node must first learn the membership that caused the claim to be rejected.
+            Box::pin(group.query(read::members)).await?;
+            let copies = std::mem::take(&mut staged.copies);
+            staged.copies = Box::pin(replicate::complete(group, &staged.run, copies)).await?;
+            self.content = entry::staged(staged);
+        }
+        Err(KvError::Unavailable(
+            "the Raft group's membership is changing too quickly".to_owned(),
+        ))
+    }
+
+    /// Abandons the stage if the command did not claim it. If the outcome is unknown, the sweeper
+    /// handles it.
+    pub(super) fn clean_up<T>(self, plan: &Plan<'_>, outcome: &Result<T, KvError>) {
+        let Some(staged) = self.staged else {
+            return;
+        };
+        let claimed = self.content.is_some();
+        let group = plan.route.group.clone();
+        match outcome {
+            Ok(_) if claimed => group.memory.forget(staged.stage),
+            // A final rejection has already ended the stage.
+            Err(KvError::Refused(_)) if claimed => group.memory.forget(staged.stage),
+            Err(KvError::Unknown(_)) => {}
+            _ => {
+                task::spawn(async move {
+                    abandon(&group, staged.run.vshard, staged.stage).await;
+                });
+            }
+        }
+    }
+}
+
+pub(super) fn unexpected(done: &Done) -> KvError {
+    KvError::Unknown(format!("unexpected result type: {done:?}"))
+}
+
+#[cfg(feature = "planted")]
+impl Kv {
+    /// The planted bug: checks the conditions first, then writes without any.
+    async fn check_before_write(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        conditions: Conditions,
+    ) -> Result<Conditions, KvError> {
+        let there = self.head(bucket, key, &VersionSelector::Current).await?;
+        let etag = there.map(|version| version.new.etag);
+        let holds = match (&conditions.if_match, &conditions.if_none_match) {
+            (Some(wanted), _) => etag.is_some_and(|etag| wanted.contains(&etag)),
+            (None, Some(_)) => etag.is_none(),
+            (None, None) => true,
+        };
+        match holds {
+            true => Ok(Conditions::default()),
+            false => Err(Refusal::PreconditionFailed.into()),
+        }
+    }
+}

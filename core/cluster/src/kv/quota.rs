@@ -1,0 +1,162 @@
+//! Quota limits and usage, and the quota check before a write's body is read.
+
+use std::collections::BTreeMap;
+
+use futures::future::try_join_all;
+use minikv_base::ids::TenantId;
+use minikv_base::types::{
+    AccountId, Bucket, BucketUsage, KvError, Limit, Room, TenantUsage, Usage, VersionSelector,
+    Versioning,
+};
+use minikv_proto::row;
+use minikv_state::read;
+use minikv_storage::engine::{EngineError, View};
+
+use super::Kv;
+
+/// The usage reported by one group.
+type UsageOf<Id> = Result<Vec<(Id, row::Usage)>, EngineError>;
+
+impl Kv {
+    /// Replaces the limit of a bucket or tenant and returns it. A limit on bytes alone implies a
+    /// limit on objects. Later writes that exceed it are rejected; existing data is kept. Fails
+    /// with `Refused(NoSuchBucket | NoSuchTenant)`.
+    pub async fn set_limit(&self, account: AccountId, limit: Limit) -> Result<Limit, KvError> {
+        let limit = limit.with_objects();
+        self.router().set_limit(account, limit).await?;
+        Ok(limit)
+    }
+
+    /// Usage and limits of all tenants, sorted by tenant name. Does not include their buckets.
+    pub async fn usage_of_tenants(&self) -> Result<Vec<TenantUsage>, KvError> {
+        let directory = self.router().directory()?;
+        let look = |view: &dyn View| Ok((read::tenants(view)?, read::deals(view)?));
+        let (tenants, deals) = directory.query(look).await?;
+        let used = self.sum_up(read::tenant_usages).await?;
+        let mut all: Vec<TenantUsage> = tenants
+            .into_iter()
+            .map(|tenant| {
+                let id = TenantId(tenant.id);
+                TenantUsage {
+                    id,
+                    name: tenant.name,
+                    usage: used.get(&id).copied().unwrap_or_default(),
+                    limit: limit_of(&deals, AccountId::Tenant(id)),
+                    buckets: Vec::new(),
+                }
+            })
+            .collect();
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(all)
+    }
+
+    /// Usage and limits of all tenants and their buckets, in name order.
+    pub async fn usage_of_all(&self) -> Result<Vec<TenantUsage>, KvError> {
+        let mut all = self.usage_of_tenants().await?;
+        let directory = self.router().directory()?;
+        let look = |view: &dyn View| {
+            let buckets: Result<Vec<Bucket>, EngineError> = read::buckets(view, "").collect();
+            Ok((buckets?, read::deals(view)?))
+        };
+        let (buckets, deals) = directory.query(look).await?;
+        let used = self.sum_up(read::usages).await?;
+        for bucket in buckets {
+            // A tenant created since the first read appears in the next call.
+            if let Some(tenant) = all.iter_mut().find(|tenant| tenant.id == bucket.tenant) {
+                tenant.buckets.push(BucketUsage {
+                    id: bucket.id,
+                    usage: used.get(&bucket.id).copied().unwrap_or_default(),
+                    limit: limit_of(&deals, AccountId::Bucket(bucket.id)),
+                    name: bucket.name,
+                });
+            }
+        }
+        Ok(all)
+    }
+
+    /// Sums the usage reported by all groups.
+    async fn sum_up<Id: Ord>(
+        &self,
+        look: fn(&dyn View) -> UsageOf<Id>,
+    ) -> Result<BTreeMap<Id, Usage>, KvError> {
+        let groups = self.router().data_groups()?;
+        let reads = groups.iter().map(|group| group.query(look));
+        let mut sums: BTreeMap<Id, Usage> = BTreeMap::new();
+        for (id, usage) in try_join_all(reads).await?.into_iter().flatten() {
+            sums.entry(id).or_default().add(&Usage::of_row(&usage));
+        }
+        Ok(sums)
+    }
+
+    /// Rejects an over-quota write with `Refused(QuotaExceeded)` before its body is read. Nothing
+    /// is reserved, so the write itself may still be rejected.
+    pub async fn check_room(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        needs: Room,
+    ) -> Result<(), KvError> {
+        let accounts = [
+            AccountId::Bucket(bucket.id),
+            AccountId::Tenant(bucket.tenant),
+        ];
+        let group = self.router().route(bucket.id, key)?.group;
+        // Without a local replica, the check costs a request to another node. Only writes under a
+        // quota pay that cost.
+        let waiting = &self.router().waiting;
+        if group.is_remote() && !accounts.iter().any(|account| waiting.knows(*account)) {
+            return Ok(());
+        }
+        let look = |view: &dyn View| {
+            let lacks = |account: &AccountId| {
+                let found = read::account(view, *account)?.0;
+                Ok(found.is_some_and(|found| !read::holds(&found, needs)))
+            };
+            let lacking = accounts.iter().map(lacks);
+            let lacking: Result<Vec<bool>, EngineError> = lacking.collect();
+            lacking
+        };
+        let lacking = group.query_stale(look).await?;
+        if !lacking.contains(&true) {
+            return Ok(());
+        }
+        // On the heap, to keep the future of other writes small.
+        Box::pin(async {
+            let needs = self.more_than_there_is(bucket, key, needs).await?;
+            if needs == Room::default() {
+                return Ok(());
+            }
+            for (account, lacks) in accounts.iter().zip(lacking) {
+                if lacks {
+                    self.router().make_room(*account, group.id, needs).await?;
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// A small write is charged only for its growth over the object it replaces. A large one is
+    /// initially stored alongside that object.
+    async fn more_than_there_is(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        needs: Room,
+    ) -> Result<Room, KvError> {
+        let is_large = needs.bytes > self.inline_limit() as u64;
+        if needs.objects == 0 || bucket.versioning != Versioning::Off || is_large {
+            return Ok(needs);
+        }
+        let replaced = self.head(bucket, key, &VersionSelector::Current).await?;
+        Ok(replaced.map_or(needs, |replaced| Room {
+            bytes: needs.bytes.saturating_sub(replaced.new.size),
+            objects: 0,
+        }))
+    }
+}
+
+fn limit_of(deals: &[(AccountId, row::Deal)], account: AccountId) -> Limit {
+    let deal = deals.binary_search_by_key(&account, |(known, _)| *known);
+    deal.map_or(Limit::NONE, |at| Limit::of_row(&deals[at].1))
+}

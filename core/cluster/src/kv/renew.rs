@@ -1,0 +1,62 @@
+//! TTLs: keys that expire unless they are renewed, such as locks and sessions.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use minikv_base::types::{Bucket, Conditions, KvError, NewVersion, Revision, Written};
+use minikv_proto::entry as wire;
+use minikv_state::answer::Done;
+use minikv_state::cluster_version::TIMERS;
+use minikv_state::entry::{self, Body};
+use minikv_state::timer::ttl_to_wire;
+use minikv_storage::log::WriteKind;
+
+use super::Kv;
+use super::objects::unexpected;
+use super::plan::Plan;
+
+impl Kv {
+    /// Sets the key to be deleted after `ttl` unless it is renewed or written first. `None`: it
+    /// never expires. The latest version keeps its identity, revision and timestamp.
+    ///
+    /// A key never expires earlier than `ttl` after the renewal was sent. If its group keeps its
+    /// leader, it expires a fraction of a second after that.
+    ///
+    /// `revision`: renew only this revision. `Refused(PreconditionFailed)`: the key has another
+    /// version, which `head` returns; `NoSuchKey`: the key does not exist.
+    pub async fn renew(
+        &self,
+        bucket: &Bucket,
+        key: Bytes,
+        revision: Option<Revision>,
+        conditions: Conditions,
+        ttl: Option<Duration>,
+    ) -> Result<Written, KvError> {
+        self.router().require_version(TIMERS).await?;
+        let conditions = entry::conditions(&conditions);
+        let mut plan = Plan::new(self, bucket, &key)?;
+        // Allowed on a full disk: a client must not lose a lock because another client filled the
+        // disk.
+        let outcome = plan.run(WriteKind::Releasing, &[], |target| {
+            Body::Renew(wire::Renew {
+                target: Some(target),
+                conditions: conditions.clone(),
+                seq: revision.map(|revision| revision.0),
+                ttl_ms: ttl_to_wire(ttl),
+            })
+        });
+        match outcome.await?.done()? {
+            Done::Written(written) => Ok(written),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Rejects a TTL unless every node in the cluster supports TTLs.
+    pub(super) async fn may_have_ttl(&self, new: &NewVersion) -> Result<(), KvError> {
+        match new.ttl {
+            None => Ok(()),
+            // Boxed, because it is rare and would make every write's future larger.
+            Some(_) => Box::pin(self.router().require_version(TIMERS)).await,
+        }
+    }
+}

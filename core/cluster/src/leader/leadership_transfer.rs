@@ -1,0 +1,176 @@
+//! Transfers leadership to other nodes when this node's disk is stalled or nearly full, or its
+//! clock is wrong.
+//!
+//! ```text
+//!   an fsync is pending for 2 s ──> ask the voter with the longest log to lead ──> still leader: stop heartbeats
+//!     ──> do not campaign ──> fsyncs complete: back to normal
+//!   the disk is nearly full ──────> try each voter until one leads; not repeated until this disk has had free space
+//!   the clock is wrong ───────────> try the voters with correct clocks ──> do not campaign unless there is no leader
+//!   no node took over, in any case ──> retry the voter with the longest log (`raft::transfer`)
+//! ```
+//! A leader with a stalled fsync still sends heartbeats, and its followers commit its proposals.
+//! But it applies nothing and responds to no client until the disk recovers.
+//!
+//! Always true: this module only requests transfers or stops heartbeats. An election decides the
+//! leader.
+//!
+//! Elsewhere: when a clock counts as wrong, and how that affects entries (`group::clocks`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::ids::{GroupId, NodeId};
+
+use crate::group::Group;
+use crate::group::cluster_cache::ClusterCache;
+use crate::group::registry::Registry;
+use crate::raft::handle::RaftHandle;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time allowed for the other node to win an election before this one stops its heartbeats.
+const TRANSFER_TIMEOUT: Duration = Duration::from_millis(600);
+
+/// After its disk has been full for this long, a node keeps leading if no other node does.
+const GIVES_UP_AFTER: Duration = Duration::from_secs(5);
+/// Clocks that are all adjusted at the same time appear wrong to each other until the nodes poll
+/// again.
+const CLOCK_WRONG_FOR: Duration = Duration::from_secs(10);
+/// Delay before a node with a wrong clock retries the transfer.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
+/// After this long without a leader, a leader with a wrong clock is preferable: it gets the correct
+/// time from the others.
+const NOBODY_LEADS_FOR: Duration = Duration::from_secs(5);
+
+/// Why a leadership transfer was requested for a group.
+#[derive(Clone, Copy)]
+enum Asked {
+    /// The disk has been stalled since this time.
+    DiskStalled(Instant),
+    /// The disk is nearly full, and this node no longer leads or found no successor.
+    DiskFull,
+    /// The clock is wrong, and a transfer was requested at this time. `None`: this node was not the
+    /// leader.
+    ClockWrong(Option<Instant>),
+}
+
+/// Monitors the disk and the clock for all of a node's groups. Runs until dropped.
+pub async fn run(groups: Arc<Registry>, cluster_cache: Arc<ClusterCache>, this: NodeId) {
+    let mut asked: BTreeMap<GroupId, Asked> = BTreeMap::new();
+    let mut wrong_since = None;
+    loop {
+        clock::sleep(CHECK_INTERVAL).await;
+        let wrong_clocks = wrong_clocks(&cluster_cache, this, &mut wrong_since);
+        for group in groups.all() {
+            let before = asked.get(&group.id).copied();
+            let now = check(&group, before, wrong_clocks.as_ref()).await;
+            match now {
+                Some(now) => _ = asked.insert(group.id, now),
+                None => _ = asked.remove(&group.id),
+            }
+        }
+    }
+}
+
+/// The nodes whose clocks are wrong, if this one's has been among them for a while.
+fn wrong_clocks(
+    cluster_cache: &ClusterCache,
+    this: NodeId,
+    wrong_since: &mut Option<Instant>,
+) -> Option<BTreeSet<NodeId>> {
+    let Some(error) = cluster_cache.clock_error(clock::wall_ms()) else {
+        if wrong_since.take().is_some() {
+            tracing::info!("this node's clock is back in sync with the other nodes");
+        }
+        return None;
+    };
+    let since = *wrong_since.get_or_insert_with(|| {
+        tracing::warn!(
+            ahead_ms = error,
+            "this node's clock differs from the other nodes by more than a minute; it will not expire data and will give up leadership until NTP corrects it"
+        );
+        clock::now()
+    });
+    let is_sure = since.elapsed() >= CLOCK_WRONG_FOR;
+    is_sure.then(|| cluster_cache.clock_errors(this).into_keys().collect())
+}
+
+/// `wrong_clocks`: `None` if this node's clock is right.
+async fn check(
+    group: &Group,
+    asked: Option<Asked>,
+    wrong_clocks: Option<&BTreeSet<NodeId>>,
+) -> Option<Asked> {
+    let raft = group.raft()?;
+    if let Some(to) = raft.overdue_transfer() {
+        tracing::debug!(group = %group.id, to = to.0, "no node has taken over leadership; retrying the transfer");
+        ask(group, &raft, to).await;
+    }
+    let leads = raft.status().leads;
+    if group.log.is_stalled() {
+        let since = match asked {
+            Some(Asked::DiskStalled(since)) => since,
+            _ => {
+                raft.set_may_lead(false, true);
+                if leads && let Some(to) = raft.transfer_target() {
+                    tracing::warn!(group = %group.id, to = to.0, "the disk is stalled; transferring leadership to another node");
+                    ask(group, &raft, to).await;
+                }
+                clock::now()
+            }
+        };
+        if leads && clock::now() - since > TRANSFER_TIMEOUT {
+            raft.set_may_lead(false, false);
+        }
+        return Some(Asked::DiskStalled(since));
+    }
+    if let Some(wrong_clocks) = wrong_clocks {
+        let is_led = raft
+            .led_at()
+            .is_some_and(|at| at.elapsed() < NOBODY_LEADS_FOR);
+        raft.set_may_lead(group.may_vote() && !is_led, true);
+        let before = match asked {
+            Some(Asked::ClockWrong(before)) => before,
+            _ => None,
+        };
+        if !leads || before.is_some_and(|at| at.elapsed() < ASK_AGAIN_AFTER) {
+            return Some(Asked::ClockWrong(before));
+        }
+        let others = other_voters(group, &raft, wrong_clocks);
+        tracing::warn!(group = %group.id, ?others, "the clock is wrong; transferring leadership to another node");
+        raft.transfer_leadership(&others, TRANSFER_TIMEOUT).await;
+        return Some(Asked::ClockWrong(Some(clock::now())));
+    }
+    if let Some(Asked::DiskStalled(_) | Asked::ClockWrong(_)) = asked {
+        raft.set_may_lead(group.may_vote(), true);
+    }
+    let has_room = group.log.room().above_soft_mark();
+    let full_for = group.note_room(has_room);
+    if has_room {
+        return None;
+    }
+    let is_tried = matches!(asked, Some(Asked::DiskFull));
+    if leads && !is_tried && full_for < GIVES_UP_AFTER {
+        let others = other_voters(group, &raft, &BTreeSet::new());
+        tracing::warn!(group = %group.id, ?others, "the disk is nearly full; transferring leadership to another node");
+        if !raft.transfer_leadership(&others, TRANSFER_TIMEOUT).await {
+            return None;
+        }
+    }
+    Some(Asked::DiskFull)
+}
+
+/// Uses a timeout, because openraft may not respond while the disk is stalled.
+async fn ask(group: &Group, raft: &RaftHandle, to: NodeId) {
+    if let Ok(Err(error)) = clock::timeout(CHECK_INTERVAL, raft.request_transfer(to)).await {
+        tracing::debug!(group = %group.id, %error, "leadership was not transferred");
+    }
+}
+
+/// All voters except this node and those in `besides`.
+fn other_voters(group: &Group, raft: &RaftHandle, besides: &BTreeSet<NodeId>) -> BTreeSet<u64> {
+    let voters = raft.voters().into_iter().flatten();
+    let others = voters.filter(|node| *node != group.replica.node && !besides.contains(node));
+    others.map(|node| node.0).collect()
+}

@@ -1,0 +1,397 @@
+//! Expires objects and uploads according to their buckets' lifecycle rules.
+//!
+//! ```text
+//!   every round: buckets with rules (group 0) ──> not walked today, or changed since? ──> a page of versions or uploads
+//!                                                                                 ^              │ those that are due
+//!                                                                                 └── pause <────┴─ one entry for each
+//! ```
+//! Objects expire at the start of a day, so a bucket is walked once a day, and again if its state
+//! changes.
+//!
+//! Always true:
+//! * nothing is decided here: an entry names the version that was seen, and apply ignores it if
+//!   that version has been replaced;
+//! * every entry is idempotent, so a crash or a new leader can safely interrupt or repeat a walk;
+//! * a walk uses at most 10% of one core, by pausing in proportion to its work;
+//! * a rejected expiration is retried the next day, and a blocked one in the next round;
+//! * nothing expires while the group has damaged rows or this node's clock is wrong.
+//!
+//! Elsewhere: the meaning of the rules (`types::lifecycle`, implemented by the gateway).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use minikv_base::env::clock;
+use minikv_base::ids::{BucketId, GroupId, VShard};
+use minikv_base::types::lifecycle::{Lifecycle, LifecycleCounts, Rank, Rules};
+use minikv_base::types::{Bucket, KvError, Refusal};
+use minikv_proto::entry::{self as wire, expire::What};
+use minikv_state::answer::{Answer, Done, TryAgain};
+use minikv_state::entry::{Body, crc64};
+use minikv_state::keys::UploadName;
+use minikv_state::read::{self, OwnedVshard};
+use minikv_storage::engine::unreadable;
+use parking_lot::Mutex;
+
+use crate::group::Group;
+use crate::shard::router::Router;
+
+/// Rows that are read together.
+const PAGE: usize = 500;
+/// Entries that are proposed together: one fsync for all.
+const BATCH: usize = 32;
+/// A walk pauses for this multiple of its working time, which limits it to 10% of a core.
+const PAUSE_FACTOR: u32 = 9;
+/// Working time between pauses.
+const WORK_BEFORE_PAUSE: Duration = Duration::from_millis(2);
+/// Work charged per page, in addition to the time spent reading it.
+const PAGE_COST: Duration = Duration::from_micros(20);
+/// Work charged per entry. Most of an entry's latency is spent waiting for the disk.
+const ENTRY_COST: Duration = Duration::from_micros(100);
+/// Rounds per day, provided that their interval is within the bounds below.
+const ROUNDS_A_DAY: u32 = 8;
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Walks through buckets. See the module documentation.
+pub struct Walker {
+    lifecycle: Arc<dyn Lifecycle>,
+    walked: Mutex<BTreeMap<(GroupId, BucketId), Walked>>,
+    counts: Mutex<LifecycleCounts>,
+}
+
+/// A finished walk of one bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Walked {
+    /// The day on which the walk started.
+    day: u64,
+    /// The epoch of the bucket's state.
+    epoch: u64,
+}
+
+/// How a walk ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Ended {
+    /// Everything that was due has expired.
+    Whole,
+    /// Something was blocked, for instance by a transaction.
+    Waiting,
+    /// The plan is stale: the bucket has changed, or the group does not have its latest state yet.
+    Stale,
+}
+
+impl Ended {
+    fn and(self, other: Ended) -> Ended {
+        match (self, other) {
+            (Ended::Stale, _) | (_, Ended::Stale) => Ended::Stale,
+            (Ended::Waiting, _) | (_, Ended::Waiting) => Ended::Waiting,
+            _ => Ended::Whole,
+        }
+    }
+}
+
+/// A walk of one bucket in one group.
+struct Walk<'a> {
+    group: &'a Group,
+    bucket: &'a Bucket,
+    rules: &'a dyn Rules,
+    now_ms: u64,
+    pace: Pace,
+}
+
+impl Walker {
+    pub fn new(lifecycle: Arc<dyn Lifecycle>) -> Walker {
+        Walker {
+            lifecycle,
+            walked: Mutex::default(),
+            counts: Mutex::default(),
+        }
+    }
+
+    /// The time between rounds.
+    pub fn interval(&self) -> Duration {
+        (self.lifecycle.day() / ROUNDS_A_DAY).clamp(MIN_INTERVAL, MAX_INTERVAL)
+    }
+
+    pub fn counts(&self) -> LifecycleCounts {
+        self.counts.lock().clone()
+    }
+
+    /// Walks through every bucket that was not walked today, in every group that this node leads.
+    pub async fn round(&self, router: &Arc<Router>) -> Result<(), KvError> {
+        let buckets = self.buckets(router).await?;
+        self.walked
+            .lock()
+            .retain(|(_, bucket), _| buckets.iter().any(|(known, _)| known.id == *bucket));
+        let mut first_error = None;
+        for group in router.groups.data() {
+            for (bucket, rules) in &buckets {
+                let leads = group.leads();
+                if !leads || group.has_unreadable_rows() {
+                    break;
+                }
+                let now_ms = clock::wall_ms();
+                if router.cluster_cache.clock_error(now_ms).is_some() {
+                    return Ok(());
+                }
+                if let Err(error) = self.visit(&group, bucket, &**rules, now_ms).await {
+                    first_error.get_or_insert(error);
+                }
+            }
+        }
+        first_error.map_or(Ok(()), Err)
+    }
+
+    async fn visit(
+        &self,
+        group: &Group,
+        bucket: &Bucket,
+        rules: &dyn Rules,
+        now_ms: u64,
+    ) -> Result<(), KvError> {
+        let day_ms = (self.lifecycle.day().as_millis() as u64).max(1);
+        let this = Walked {
+            day: now_ms / day_ms,
+            epoch: bucket.epoch,
+        };
+        let at = (group.id, bucket.id);
+        if self.walked.lock().get(&at) == Some(&this) {
+            return Ok(());
+        }
+        let walk = Walk {
+            group,
+            bucket,
+            rules,
+            now_ms,
+            pace: Pace::default(),
+        };
+        let ended = self.walk(walk).await?;
+        if ended == Ended::Whole {
+            self.walked.lock().insert(at, this);
+        }
+        let mut counts = self.counts.lock();
+        counts.walks += 1;
+        counts.last_walk_ms = clock::wall_ms();
+        Ok(())
+    }
+
+    /// The buckets with rules. They are read from group 0, which this node may not host.
+    async fn buckets(&self, router: &Router) -> Result<Vec<(Bucket, Arc<dyn Rules>)>, KvError> {
+        let mut found = Vec::new();
+        let mut trouble = Vec::new();
+        for bucket in router.all_buckets().await? {
+            match self.lifecycle.rules(&bucket) {
+                Ok(None) => {}
+                Ok(Some(rules)) => found.push((bucket, rules)),
+                Err(what) => trouble.push(format!("bucket {}: {what}", bucket.name)),
+            }
+        }
+        self.counts.lock().trouble = trouble;
+        Ok(found)
+    }
+
+    async fn walk(&self, mut walk: Walk<'_>) -> Result<Ended, KvError> {
+        let view = walk.group.read().await?;
+        let owned = read::vshards(&*view).map_err(unreadable)?;
+        drop(view);
+        let prefixes = walk.rules.prefixes();
+        let mut ended = Ended::Whole;
+        for owned in owned.into_iter().filter(|owned| !owned.frozen) {
+            for prefix in &prefixes {
+                ended = ended.and(self.versions(&mut walk, owned, prefix).await?);
+                if ended != Ended::Stale {
+                    ended = ended.and(self.uploads(&mut walk, owned, prefix).await?);
+                }
+                if ended == Ended::Stale {
+                    return Ok(ended);
+                }
+            }
+        }
+        Ok(ended)
+    }
+
+    async fn versions(
+        &self,
+        walk: &mut Walk<'_>,
+        owned: OwnedVshard,
+        prefix: &Bytes,
+    ) -> Result<Ended, KvError> {
+        let mut ended = Ended::Whole;
+        let mut reached = None;
+        loop {
+            let view = walk.group.read().await?;
+            let started = clock::now();
+            let mut due = Vec::new();
+            let page = read::lifecycle_page(
+                &*view,
+                owned.vshard,
+                walk.bucket.id,
+                prefix,
+                reached.as_ref(),
+                PAGE,
+                &mut |seq, version| {
+                    let Some(verdict) = walk.rules.due(walk.now_ms, version) else {
+                        return;
+                    };
+                    let what = match version.rank {
+                        Rank::Newest => What::Newest(seq),
+                        Rank::LoneMarker => What::LoneMarker(seq),
+                        Rank::Noncurrent { .. } => What::Noncurrent(seq),
+                    };
+                    due.push(wire::Expire {
+                        target: Some(walk.target(&owned, version.key)),
+                        what: Some(what),
+                        tags_crc64: crc64(version.tags),
+                        newer: verdict.newer,
+                    });
+                },
+            );
+            let page = page.map_err(unreadable)?;
+            drop(view);
+            if page.held > 0 {
+                ended = Ended::Waiting;
+            }
+            {
+                let mut counts = self.counts.lock();
+                counts.seen += page.seen as u64;
+                counts.waiting += page.held as u64;
+            }
+            walk.pace.worked(started.elapsed() + PAGE_COST);
+            ended = ended.and(self.carry_out(walk, due).await?);
+            walk.pace.pause().await;
+            reached = page.next;
+            if reached.is_none() || ended == Ended::Stale {
+                return Ok(ended);
+            }
+        }
+    }
+
+    async fn uploads(
+        &self,
+        walk: &mut Walk<'_>,
+        owned: OwnedVshard,
+        prefix: &Bytes,
+    ) -> Result<Ended, KvError> {
+        let mut ended = Ended::Whole;
+        let mut after: Option<(Bytes, UploadName)> = None;
+        loop {
+            let view = walk.group.read().await?;
+            let started = clock::now();
+            let (vshard, bucket) = (owned.vshard, walk.bucket.id);
+            let page =
+                read::lifecycle_uploads(&*view, vshard, bucket, prefix, after.as_ref(), PAGE);
+            let page = page.map_err(unreadable)?;
+            drop(view);
+            let is_due = |(key, _, created_ms): &&(Bytes, UploadName, u64)| {
+                walk.rules.upload_is_due(walk.now_ms, key, *created_ms)
+            };
+            let due = page
+                .iter()
+                .filter(is_due)
+                .map(|(key, name, _)| wire::Expire {
+                    target: Some(walk.target(&owned, key)),
+                    what: Some(What::Upload(Bytes::copy_from_slice(name))),
+                    ..wire::Expire::default()
+                });
+            let due = due.collect();
+            self.counts.lock().seen += page.len() as u64;
+            walk.pace.worked(started.elapsed() + PAGE_COST);
+            ended = ended.and(self.carry_out(walk, due).await?);
+            walk.pace.pause().await;
+            if page.len() < PAGE || ended == Ended::Stale {
+                return Ok(ended);
+            }
+            after = page
+                .into_iter()
+                .next_back()
+                .map(|(key, name, _)| (key, name));
+        }
+    }
+
+    /// Commits an entry for everything that is due.
+    async fn carry_out(
+        &self,
+        walk: &mut Walk<'_>,
+        due: Vec<wire::Expire>,
+    ) -> Result<Ended, KvError> {
+        let mut ended = Ended::Whole;
+        for some in due.chunks(BATCH) {
+            let committed = some
+                .iter()
+                .map(|expire| walk.group.propose_idempotent(Body::Expire(expire.clone())));
+            for (expire, answer) in some.iter().zip(join_all(committed).await) {
+                ended = ended.and(self.count(expire, answer?));
+            }
+            walk.pace.worked(ENTRY_COST * some.len() as u32);
+            if ended == Ended::Stale {
+                break;
+            }
+            walk.pace.pause().await;
+        }
+        Ok(ended)
+    }
+
+    fn count(&self, expire: &wire::Expire, answer: Answer) -> Ended {
+        let mut counts = self.counts.lock();
+        match answer {
+            Answer::Done(Done::Deleted(deleted)) if deleted.existed => match expire.what {
+                Some(What::Newest(_)) => counts.objects += 1,
+                Some(What::Noncurrent(_)) => counts.noncurrent += 1,
+                Some(What::LoneMarker(_)) => counts.markers += 1,
+                Some(What::Upload(_)) => counts.uploads += 1,
+                None => {}
+            },
+            Answer::Done(_) => counts.overtaken += 1,
+            Answer::Refused(Refusal::Locked) => counts.protected += 1,
+            Answer::Refused(Refusal::NoSuchBucket) => return Ended::Stale,
+            Answer::Refused(refusal) => {
+                counts.overtaken += 1;
+                tracing::warn!(%refusal, "a lifecycle expiration was rejected");
+            }
+            Answer::TryAgain(
+                TryAgain::StaleEpoch(_) | TryAgain::FactsBehind(_) | TryAgain::Moved(_),
+            ) => return Ended::Stale,
+            Answer::TryAgain(_) => {
+                counts.waiting += 1;
+                return Ended::Waiting;
+            }
+        }
+        Ended::Whole
+    }
+}
+
+impl Walk<'_> {
+    fn target(&self, owned: &OwnedVshard, key: &[u8]) -> wire::Target {
+        debug_assert_eq!(VShard::of(self.bucket.id, key), owned.vshard);
+        wire::Target {
+            bucket: self.bucket.id.0,
+            key: Bytes::copy_from_slice(key),
+            epoch: self.bucket.epoch,
+            vshard_epoch: owned.epoch,
+            origin: Bytes::new(),
+        }
+    }
+}
+
+/// Pauses in proportion to the work.
+#[derive(Default)]
+struct Pace {
+    /// Since the last pause.
+    worked: Duration,
+}
+
+impl Pace {
+    fn worked(&mut self, time: Duration) {
+        self.worked += time;
+    }
+
+    async fn pause(&mut self) {
+        if self.worked >= WORK_BEFORE_PAUSE {
+            clock::sleep(self.worked * PAUSE_FACTOR).await;
+            self.worked = Duration::ZERO;
+        }
+    }
+}

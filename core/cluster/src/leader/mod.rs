@@ -1,0 +1,24 @@
+//! Background work that only a group's leader may do.
+//!
+//! | files | |
+//! |---|---|
+//! | `sweep` | abandons idle stages and uploads, releases unreferenced chunks, finishes orphaned transactions |
+//! | `lifecycle` | expires objects by the lifecycle rules of their buckets |
+//! | `timers` | removes keys whose TTL has expired |
+//! | `membership`, `membership_driver` | moves the group's replicas to their assigned nodes |
+//! | `spread` | balances leaders across the nodes on an operator's request |
+//! | `leadership_transfer` | transfers leadership while this node's disk is stalled or full |
+//!
+//! Always true: every entry proposed here is idempotent, so a new leader can safely repeat the
+//! work.
+//!
+//! Elsewhere: group placement (`shard::planner`), the leader's in-memory state for stages and
+//! readers (`group::leader_memory`), missing copies, which each replica repairs itself (`repair`).
+
+pub mod leadership_transfer;
+pub mod lifecycle;
+pub(crate) mod membership;
+pub mod membership_driver;
+pub mod spread;
+pub mod sweep;
+pub mod timers;

@@ -1,0 +1,144 @@
+//! Balances group leaders evenly across the nodes.
+//!
+//! A node that has been offline leads no groups when it returns, because a working leader is never
+//! replaced automatically. This module moves leaders on an operator's request.
+//!
+//! Always true:
+//! * a group is led only by one of its voters;
+//! * as few groups as possible change their leader;
+//! * a group with a membership change in progress keeps its leader.
+//!
+//! Elsewhere: the caller (`node::cluster::rebalance`), leaders with a stalled or full disk
+//! (`leadership_transfer`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_proto::peer;
+
+use crate::group::Group;
+use crate::group::registry::Registry;
+
+/// Time allowed for another voter to win an election.
+pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A group's current leader and its candidates.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Leadership {
+    pub leader: u64,
+    /// Empty: it keeps its leader.
+    pub voters: BTreeSet<u64>,
+}
+
+/// A planned transfer of a group's leadership from one node to another.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Handover {
+    pub group: u16,
+    pub from: u64,
+    pub to: u64,
+}
+
+/// The transfers needed so that no group's leader leads two or more groups more than one of its
+/// voters does. `nodes` are the nodes eligible to lead.
+pub fn plan(mut groups: BTreeMap<GroupId, Leadership>, nodes: &BTreeSet<u64>) -> Vec<Handover> {
+    let mut load: BTreeMap<u64, usize> = nodes.iter().map(|node| (*node, 0)).collect();
+    for group in groups.values() {
+        *load.entry(group.leader).or_default() += 1;
+    }
+    let first: BTreeMap<GroupId, u64> = groups.iter().map(|(id, one)| (*id, one.leader)).collect();
+    loop {
+        let now = &load;
+        let changes = groups.iter().flat_map(|(id, group)| {
+            let others = group.voters.iter().filter(|voter| nodes.contains(voter));
+            others.map(move |to| (now[&group.leader].saturating_sub(now[to]), *id, *to))
+        });
+        // Pick the largest difference, and the first group on a tie, so that all nodes compute the
+        // same plan.
+        let best = changes.max_by_key(|(less, id, to)| (*less, std::cmp::Reverse((*id, *to))));
+        let Some((2.., id, to)) = best else { break };
+        if let Some(group) = groups.get_mut(&id) {
+            *load.entry(group.leader).or_default() -= 1;
+            *load.entry(to).or_default() += 1;
+            group.leader = to;
+        }
+    }
+    let moved = groups
+        .iter()
+        .filter(|(id, group)| first[id] != group.leader);
+    moved
+        .map(|(id, group)| Handover {
+            group: id.0,
+            from: first[id],
+            to: group.leader,
+        })
+        .collect()
+}
+
+/// The groups that this node leads.
+pub fn led(groups: &Registry) -> peer::LeadingAre {
+    let led = groups.all().filter(|group| group.leads());
+    let led = led.filter_map(|group| {
+        let members = group.raft()?.recent_members();
+        let voters = match &members.voters[..] {
+            [voters] if members.is_committed => voters.iter().copied().collect(),
+            _ => Vec::new(),
+        };
+        Some(peer::Led {
+            group: u32::from(group.id.0),
+            voters,
+        })
+    });
+    peer::LeadingAre {
+        groups: led.collect(),
+    }
+}
+
+/// Transfers this group's leadership to another voter. Returns true if this node is no longer the
+/// leader.
+pub async fn hand_over(group: &Group, to: NodeId) -> bool {
+    match group.raft() {
+        Some(raft) if group.leads() => {
+            raft.transfer_leadership(&[to.0].into(), HAND_OVER_TIMEOUT)
+                .await
+        }
+        _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn group(leader: u64, voters: &[u64]) -> Leadership {
+        let voters = voters.iter().copied().collect();
+        Leadership { leader, voters }
+    }
+
+    fn planned(groups: &[Leadership], nodes: &[u64]) -> Vec<(u16, u64, u64)> {
+        let groups = (0..).map(GroupId).zip(groups.iter().cloned()).collect();
+        let moves = plan(groups, &nodes.iter().copied().collect());
+        moves
+            .iter()
+            .map(|one| (one.group, one.from, one.to))
+            .collect()
+    }
+
+    /// Two nodes were offline in turn, so the third leads every group.
+    #[test]
+    fn leaderships_are_spread_with_as_few_changes_as_possible() {
+        let groups = vec![group(1, &[1, 2, 3]); 9];
+        let moves = planned(&groups, &[1, 2, 3]);
+        let to = |node| moves.iter().filter(|(_, _, to)| *to == node).count();
+        assert_eq!((moves.len(), to(2), to(3)), (6, 3, 3), "{moves:?}");
+        assert!(planned(&groups[..1], &[1, 2, 3]).is_empty());
+    }
+
+    #[test]
+    fn only_running_voters_become_leaders() {
+        let groups = vec![group(1, &[1, 2, 3]); 4];
+        assert_eq!(planned(&groups, &[1, 3]), [(0, 1, 3), (1, 1, 3)]);
+        let fixed = vec![group(1, &[]); 4];
+        assert!(planned(&fixed, &[1, 2, 3]).is_empty());
+    }
+}

@@ -1,0 +1,415 @@
+//! One group's consensus as the rest of the core sees it: write, confirm a read, checkpoint, purge, change members, stop.
+//!
+//! openraft's settings are here, with their reasons.
+//!
+//! Elsewhere: leadership transfer (`transfer`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use minikv_base::env::clock::Instant;
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_base::types::KvError;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::impls::BasicNode;
+use openraft::metrics::WaitError;
+use openraft::{ChangeMembers, Config, ReadPolicy, ServerState, SnapshotPolicy};
+
+use super::RaftError;
+use super::log::RaftLog;
+use super::network::RaftNetwork;
+use super::pace::Pace;
+use super::reversion::Acknowledgements;
+use super::room::MembersRoom;
+use super::runtime::paced;
+use super::state_machine::StateMachine;
+use super::transfer::LastTransfer;
+use super::types::{Answer, Command, Types, term_of};
+use crate::replica::peers::{NoPeers, Peers};
+
+/// The election timeout on fast disks (`pace`). Each member picks a random one, up to 1.5 times as
+/// long.
+pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
+
+/// A group's status as reported by openraft.
+#[derive(Clone, Debug)]
+pub struct RaftStatus {
+    pub leads: bool,
+    pub term: u64,
+    /// Index of the newest checkpoint known to openraft.
+    pub snapshot: u64,
+    pub voters: usize,
+    /// Other nodes that get the log, learners included.
+    pub others: usize,
+}
+
+/// openraft's membership of a group, by its newest entry.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RaftMembers {
+    /// Two sets during a joint membership change.
+    pub voters: Vec<BTreeSet<u64>>,
+    pub learners: BTreeSet<u64>,
+    pub is_committed: bool,
+}
+
+impl RaftMembers {
+    /// Voters and learners.
+    pub fn nodes(&self) -> BTreeSet<u64> {
+        let voters = self.voters.iter().flatten();
+        voters.chain(&self.learners).copied().collect()
+    }
+}
+
+/// A running member of a group.
+#[derive(Clone)]
+pub struct RaftHandle {
+    raft: openraft::Raft<Types, StateMachine>,
+    /// `None`: this node is the whole cluster.
+    pub(super) among: Option<Arc<AmongOthers>>,
+}
+
+/// State that a member needs only if it has peers.
+pub(super) struct AmongOthers {
+    pub log: RaftLog,
+    pub pace: Arc<Pace>,
+    pub last_transfer: LastTransfer,
+    room: Arc<MembersRoom>,
+    /// See `reversion`.
+    has_lost_entries: AtomicBool,
+}
+
+/// Replaces openraft's message, which includes all its metrics. They contain real clock times,
+/// which differ between simulated runs.
+fn not_reached(error: WaitError, what: &'static str) -> RaftError {
+    match error {
+        WaitError::Timeout(..) => RaftError::Timeout(what),
+        WaitError::ShuttingDown => Fatal::Stopped.into(),
+    }
+}
+
+fn config(group: GroupId, may_campaign: bool) -> Config {
+    Config {
+        cluster_name: group.to_string(),
+        heartbeat_interval: 150,
+        election_timeout_min: ELECTION_TIMEOUT.as_millis() as u64,
+        election_timeout_max: ELECTION_TIMEOUT.as_millis() as u64 * 3 / 2,
+        // An old leader that still reaches some members must not keep a connected majority from electing.
+        // At least the leader's lease (600) and the election timeout (600) together.
+        quorum_loss_probe_interval: Some(1_500),
+        // A node that was cut off comes back without forcing an election.
+        enable_pre_vote: Some(true),
+        // After a start, nothing is served until an entry of a new term has been applied.
+        enable_leader_restore: Some(minikv_base::planted!(
+            "leader-restored-at-start",
+            true,
+            false
+        )),
+        // Checkpoints are triggered by log and memtable size, not by the number of entries
+        // (`group::checkpoint`).
+        snapshot_policy: SnapshotPolicy::Never,
+        // We also control the purge: up to the durable checkpoint, except for bytes kept for
+        // lagging members.
+        max_in_snapshot_log_to_keep: u64::MAX,
+        install_snapshot_timeout: 600_000,
+        // The log of a returning member may start with old memberships in which it is the only
+        // voter.
+        enable_elect: may_campaign,
+        ..Config::default()
+    }
+}
+
+impl RaftHandle {
+    /// Recovers this member's Raft state from its log and its rows, and starts it. `peers`: `None` if this node is the whole
+    /// cluster. `may_campaign`: as in `set_may_lead`.
+    pub async fn start(
+        node: NodeId,
+        group: GroupId,
+        log: RaftLog,
+        state: StateMachine,
+        peers: Option<Arc<dyn Peers>>,
+        may_campaign: bool,
+    ) -> Result<RaftHandle, RaftError> {
+        let config = config(group, may_campaign).validate().map_err(Arc::new)?;
+        let pace = Pace::new(log.of_node());
+        let room = Arc::<MembersRoom>::default();
+        let among = peers.as_ref().map(|_| {
+            Arc::new(AmongOthers {
+                log: log.clone(),
+                pace: pace.clone(),
+                last_transfer: LastTransfer::default(),
+                room: room.clone(),
+                has_lost_entries: AtomicBool::new(false),
+            })
+        });
+        let acknowledgements = Arc::<Acknowledgements>::default();
+        let network = RaftNetwork {
+            group,
+            peers: peers.unwrap_or_else(|| Arc::new(NoPeers)),
+            log: log.clone(),
+            pace,
+            room,
+            acknowledgements: acknowledgements.clone(),
+        };
+        let slowdown = among.as_ref().map(|among| among.pace.slowdown.clone());
+        let started = openraft::Raft::new(node.0, Arc::new(config), network, log, state);
+        let raft = paced(slowdown, started).await?;
+        acknowledgements.watch(raft.metrics());
+        Ok(RaftHandle { raft, among })
+    }
+
+    /// Whether a leader has found that this member lacks entries that it acknowledged. It then neither votes nor campaigns.
+    pub(crate) fn has_lost_entries(&self) -> bool {
+        let among = self.among.as_ref();
+        among.is_some_and(|among| among.has_lost_entries.load(Ordering::Acquire))
+    }
+
+    pub(super) fn note_lost_entries(&self) {
+        if let Some(among) = &self.among {
+            among.has_lost_entries.store(true, Ordering::Release);
+            self.raft.runtime_config().elect(false);
+        }
+    }
+
+    /// Makes these nodes the voters of a group that has never had any. Does nothing if it has members already.
+    pub async fn initialize(&self, voters: &[NodeId]) -> Result<(), RaftError> {
+        if self.raft.is_initialized().await? {
+            return Ok(());
+        }
+        // Without addresses: the network knows them, and they change without an entry.
+        let members = voters.iter().map(|node| (node.0, BasicNode::new("")));
+        let members: BTreeMap<u64, BasicNode> = members.collect();
+        Ok(self.raft.initialize(members).await?)
+    }
+
+    /// Campaigns now instead of after an election timeout. For a single voter, which disturbs no other.
+    pub async fn campaign(&self) -> Result<(), RaftError> {
+        Ok(self.raft.trigger().elect(false).await?)
+    }
+
+    /// Waits until this node leads and has applied an entry of its own term.
+    pub async fn wait_until_leader(&self, timeout: Duration) -> Result<(), RaftError> {
+        let wait = self.raft.wait(Some(timeout));
+        let led = wait.metrics(
+            |metrics| {
+                metrics.running_state.is_err()
+                    || (metrics.state == ServerState::Leader
+                        && metrics
+                            .last_applied
+                            .as_ref()
+                            .is_some_and(|at| term_of(at) == metrics.current_term))
+            },
+            "leads and applied an entry of its term",
+        );
+        let metrics = led
+            .await
+            .map_err(|error| not_reached(error, "this node did not become the leader in time"))?;
+        Ok(metrics.running_state?)
+    }
+
+    /// Commits a command and applies it here. `NotLeader`: this node proposed nothing, or it stepped down while the command
+    /// was under way. After any other error the command may or may not have been committed.
+    pub async fn write(&self, command: Command) -> Result<Answer, RaftError> {
+        Ok(self.raft.client_write(command).await?.data)
+    }
+
+    /// ReadIndex: an index at or above everything that was committed before this call. It is taken first; then a majority
+    /// confirms this node as leader, in a round that begins after that.
+    pub(crate) async fn read_index(&self) -> Result<u64, RaftError> {
+        minikv_base::planted!("read-without-round" => return Ok(self.last_applied()));
+        let read = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await?;
+        Ok(read.read_log_id().index())
+    }
+
+    /// Waits until everything up to `index` has been applied here.
+    pub(crate) async fn wait_until_applied(
+        &self,
+        index: u64,
+        timeout: Duration,
+    ) -> Result<(), RaftError> {
+        let wait = self.raft.wait(Some(timeout));
+        let applied = wait.metrics(
+            |metrics| {
+                metrics.running_state.is_err()
+                    || metrics
+                        .last_applied
+                        .as_ref()
+                        .is_some_and(|at| at.index >= index)
+            },
+            "has applied what was committed",
+        );
+        let metrics = applied.await.map_err(|error| {
+            not_reached(error, "committed entries are not applied on this node yet")
+        })?;
+        Ok(metrics.running_state?)
+    }
+
+    /// Waits until this node leads in a term other than `known`, and returns that term. Fails if
+    /// openraft has stopped.
+    pub async fn wait_for_new_term(&self, known: u64) -> Result<u64, RaftError> {
+        let wait = self.raft.wait(None);
+        let led = wait.metrics(
+            |metrics| {
+                metrics.running_state.is_err()
+                    || (metrics.state == ServerState::Leader && metrics.current_term != known)
+            },
+            "leads",
+        );
+        let metrics = led
+            .await
+            .map_err(|error| not_reached(error, "this node is not the leader"))?;
+        metrics.running_state?;
+        Ok(metrics.current_term)
+    }
+
+    /// Why openraft has stopped on this node, if it has.
+    pub fn stop_reason(&self) -> Option<String> {
+        let watched = self.raft.metrics();
+        let metrics = watched.borrow_watched();
+        metrics
+            .running_state
+            .as_ref()
+            .err()
+            .map(ToString::to_string)
+    }
+
+    /// Sets whether this member campaigns when there is no leader, and whether it sends heartbeats
+    /// as leader. Without heartbeats, the others elect a new leader.
+    pub fn set_may_lead(&self, may_campaign: bool, may_send_heartbeats: bool) {
+        let settings = self.raft.runtime_config();
+        settings.elect(may_campaign && !self.has_lost_entries());
+        settings.heartbeat(may_send_heartbeats);
+    }
+
+    /// When this member last heard from a leader. `None`: not since it started.
+    pub(crate) fn led_at(&self) -> Option<Instant> {
+        self.among.as_ref()?.pace.led_at()
+    }
+
+    /// On a leader whose own disk has free space: checks that enough other members do, too.
+    pub(crate) fn check_room_of_others(&self) -> Result<(), KvError> {
+        let among = self.among.as_ref();
+        among.map_or(Ok(()), |among| among.room.check(|| self.voters()))
+    }
+
+    /// On the leader: whether another member reports a full disk.
+    pub fn has_full_member(&self) -> bool {
+        self.among.as_ref().is_some_and(|it| it.room.any_full())
+    }
+
+    /// On the leader: whether another member has not confirmed the entry at `index` yet.
+    pub(crate) fn has_member_behind(&self, index: u64) -> bool {
+        let watched = self.raft.metrics();
+        let metrics = watched.borrow_watched();
+        let mut members = metrics.replication.iter().flatten();
+        members.any(|(_, matched)| matched.as_ref().is_none_or(|at| at.index < index))
+    }
+
+    /// The leader, as far as this node knows.
+    pub fn leader(&self) -> Option<NodeId> {
+        let watched = self.raft.metrics();
+        watched.borrow_watched().current_leader.map(NodeId)
+    }
+
+    pub fn raft(&self) -> &openraft::Raft<Types, StateMachine> {
+        &self.raft
+    }
+
+    /// Requests a checkpoint; the state machine's builder writes it.
+    pub async fn checkpoint(&self) -> Result<(), RaftError> {
+        Ok(self.raft.trigger().snapshot().await?)
+    }
+
+    /// Removes entries from the log, up to `index`, as far as a durable checkpoint covers them.
+    pub async fn purge(&self, index: u64) -> Result<(), RaftError> {
+        Ok(self.raft.trigger().purge_log(index).await?)
+    }
+
+    pub fn status(&self) -> RaftStatus {
+        let watched = self.raft.metrics();
+        let metrics = watched.borrow_watched();
+        RaftStatus {
+            leads: metrics.state == ServerState::Leader,
+            term: metrics.current_term,
+            snapshot: metrics.snapshot.as_ref().map_or(0, |at| at.index),
+            voters: metrics.membership_config.voter_ids().count(),
+            others: metrics.membership_config.nodes().count().saturating_sub(1),
+        }
+    }
+
+    /// The membership after all earlier calls to this member have been processed.
+    pub async fn members(&self) -> Result<RaftMembers, RaftError> {
+        let members = self.raft.with_raft_state(|state| {
+            let newest = state.membership_state.effective();
+            let committed = state.membership_state.committed();
+            RaftMembers {
+                voters: newest.get_joint_config().clone(),
+                learners: newest.membership().learner_ids().collect(),
+                is_committed: newest.log_id() == committed.log_id(),
+            }
+        });
+        Ok(members.await?)
+    }
+
+    /// The membership, possibly slightly stale. Unlike `members`, it does not wait for openraft.
+    pub fn recent_members(&self) -> RaftMembers {
+        let watched = self.raft.metrics();
+        let metrics = watched.borrow_watched();
+        let newest = &metrics.membership_config;
+        RaftMembers {
+            voters: newest.get_joint_config().clone(),
+            learners: newest.membership().learner_ids().collect(),
+            is_committed: newest.log_id() == metrics.committed_membership_config.log_id(),
+        }
+    }
+
+    /// Starts replicating the log to a node. Committed when this returns.
+    pub(crate) async fn add_learner(&self, node: u64) -> Result<(), RaftError> {
+        let added = self.raft.add_learner(node, BasicNode::new(""), false);
+        Ok(added.await.map(drop)?)
+    }
+
+    /// Stops replicating the log to a learner.
+    pub(crate) async fn remove_learner(&self, node: u64) -> Result<(), RaftError> {
+        let change = ChangeMembers::RemoveNodes([node].into());
+        let changed = self.raft.change_membership(change, false);
+        Ok(changed.await.map(drop)?)
+    }
+
+    /// Makes these nodes the voters, by a joint membership change. Former voters do not stay as learners. Also ends a change
+    /// that another leader began.
+    pub(crate) async fn change_voters(&self, voters: &BTreeSet<u64>) -> Result<(), RaftError> {
+        let change = ChangeMembers::ReplaceAllVoters(voters.clone());
+        let changed = self.raft.change_membership(change, false);
+        Ok(changed.await.map(drop)?)
+    }
+
+    /// The voters as this member knows them: two sets during a joint membership change, none before it knows of any.
+    pub fn voters(&self) -> Vec<BTreeSet<NodeId>> {
+        let watched = self.raft.metrics();
+        let metrics = watched.borrow_watched();
+        let sets = metrics.membership_config.membership().get_joint_config();
+        let nodes = |set: &BTreeSet<u64>| set.iter().copied().map(NodeId).collect();
+        sets.iter().map(nodes).collect()
+    }
+
+    /// Stops openraft. Commands in flight may or may not have been committed.
+    pub async fn stop(&self) {
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::warn!(%error, "a group did not stop cleanly");
+        }
+    }
+}
+
+/// Faulty behavior for planted bugs.
+#[cfg(feature = "planted")]
+impl RaftHandle {
+    /// An index that no majority has confirmed.
+    fn last_applied(&self) -> u64 {
+        let watched = self.raft.metrics();
+        let applied = watched.borrow_watched().last_applied;
+        applied.map_or(0, |at| at.index)
+    }
+}

@@ -1,0 +1,306 @@
+//! openraft's log storage, over the log that all groups of a node share.
+//!
+//! Always true:
+//! * `append` only queues. Entries are readable when it returns, and are acknowledged in order, after their fsync;
+//! * a vote is on the disk before `save_vote` returns;
+//! * `entries_stream`, from which entries are applied, returns an entry only after this node has fsynced that very record.
+//!   openraft may ask earlier, because a majority of other nodes suffices to commit it. The wait is here and not in `apply`:
+//!   openraft's own test suite calls `apply` with entries that no log ever held;
+//! * a read returns a bounded number of bytes, and at least one entry.
+
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, RangeBounds, RangeInclusive};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::stream::{self, Stream, StreamExt};
+use minikv_base::env::clock;
+use minikv_base::ids::GroupId;
+use minikv_storage::log::{EntryPart, Item, Log, LogError, LogId};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{OptionalSend, RaftLogReader};
+use tokio::sync::oneshot;
+
+use super::types::{
+    RaftEntry, RaftLogId, RaftVote, Types, decode_vote, encode_vote, from_log, from_log_id, to_log,
+    to_log_id,
+};
+use crate::replica::{EntryError, Replica};
+use crate::store::Store;
+
+/// Approximate bytes per read. An AppendEntries of this size must arrive within one heartbeat
+/// interval.
+const READ_BYTES: usize = 1 << 20;
+
+/// One group's part of the node log.
+#[derive(Clone)]
+pub struct RaftLog {
+    store: Arc<Store>,
+    group: GroupId,
+    /// Weak, because openraft may keep a log reader for a while, and removing the replica waits for
+    /// its last reference.
+    replica: Weak<Replica>,
+}
+
+impl RaftLog {
+    pub fn new(replica: &Arc<Replica>) -> RaftLog {
+        RaftLog {
+            store: replica.store.clone(),
+            group: replica.id,
+            replica: Arc::downgrade(replica),
+        }
+    }
+
+    fn log(&self) -> &Log {
+        &self.store.log
+    }
+
+    /// The log of all groups.
+    pub(super) fn of_node(&self) -> Arc<Log> {
+        self.store.log.clone()
+    }
+
+    /// Whether everything queued here is durable.
+    pub(super) fn is_settled(&self) -> bool {
+        let last = self.log().log_state(self.group).last;
+        last.is_none_or(|last| self.is_durable(last))
+    }
+
+    /// Whether this vote and this entry are durable here. Then all entries before it are, too.
+    pub(super) fn has_durably(&self, vote: &RaftVote, entry: Option<&RaftLogId>) -> bool {
+        // openraft waits for a vote's fsync before it does anything else.
+        let voted = self.log().log_state(self.group).vote == Some(encode_vote(vote));
+        voted && entry.is_none_or(|entry| self.is_durable(to_log_id(entry)))
+    }
+
+    fn is_durable(&self, id: LogId) -> bool {
+        let purged = self.log().log_state(self.group).purged;
+        if purged.is_some_and(|purged| purged.index >= id.index) {
+            return true;
+        }
+        let is_here = self.log().entry_id(self.group, id.index) == Some(id);
+        let durable = self.log().wait_durable_entry(self.group, id.index);
+        is_here && durable.now_or_never() == Some(Ok(()))
+    }
+
+    /// Waits until the entry at `index` is durable here, or until the timeout.
+    pub(super) async fn wait_until_durable(&self, index: u64, timeout: Duration) {
+        let durable = self.log().wait_durable_entry(self.group, index);
+        // An error means that the log has stopped. openraft learns of that elsewhere.
+        let _ = clock::timeout(timeout, durable).await;
+    }
+
+    /// Entries from `from` on, all before `to` or a prefix of about `max_bytes`.
+    async fn read(
+        &self,
+        from: u64,
+        to: u64,
+        max_bytes: usize,
+        want: EntryPart,
+    ) -> io::Result<Vec<RaftEntry>> {
+        let entries = self
+            .log()
+            .entries(self.group, from..to, max_bytes, want)
+            .await;
+        entries.map_err(failed)?.into_iter().map(from_log).collect()
+    }
+
+    /// Reads entries that may be applied, because this node has fsynced them. An error stops the
+    /// replica.
+    async fn read_durable(&self, from: u64, to: u64) -> io::Result<Vec<RaftEntry>> {
+        let entries = self.entries_to_apply(from, to).await;
+        entries.map_err(|error| {
+            // Stop here, because openraft only carries an `io::Error`, which cannot distinguish a
+            // damaged log from an unknown entry.
+            if let Some(replica) = self.replica.upgrade() {
+                replica.stop(&error);
+            }
+            io::Error::other(error)
+        })
+    }
+
+    async fn entries_to_apply(&self, from: u64, to: u64) -> Result<Vec<RaftEntry>, EntryError> {
+        let entries = self
+            .log()
+            .entries(self.group, from..to, READ_BYTES, EntryPart::Head)
+            .await?;
+        // Fsyncs are in order within a group: when the last entry is durable, all are.
+        let last = minikv_base::planted!("apply-before-local-fsync", None, entries.last());
+        if let Some(last) = last {
+            let durable = self.log().wait_durable_entry(self.group, last.id.index);
+            durable.await?;
+        }
+        let entries: io::Result<Vec<RaftEntry>> = entries.into_iter().map(from_log).collect();
+        Ok(entries?)
+    }
+}
+
+fn failed(error: LogError) -> io::Error {
+    io::Error::other(error)
+}
+
+fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+    let from = match range.start_bound() {
+        Bound::Included(from) => *from,
+        Bound::Excluded(before) => before + 1,
+        Bound::Unbounded => 0,
+    };
+    let to = match range.end_bound() {
+        Bound::Included(last) => last.saturating_add(1),
+        Bound::Excluded(to) => *to,
+        Bound::Unbounded => u64::MAX,
+    };
+    (from, to)
+}
+
+impl RaftLogReader<Types> for RaftLog {
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<RaftEntry>>
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let (from, to) = bounds(&range);
+        // Without payloads: these entries are never sent to peers.
+        self.read(from, to, usize::MAX, EntryPart::Head).await
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<RaftVote>> {
+        self.log()
+            .log_state(self.group)
+            .vote
+            .map(decode_vote)
+            .transpose()
+    }
+
+    /// The last entry of each leader, without reading the entries: one of those in between may be damaged, and a start does not
+    /// need them.
+    async fn get_key_log_ids(
+        &mut self,
+        range: RangeInclusive<RaftLogId>,
+    ) -> io::Result<Vec<RaftLogId>> {
+        let range = range.start().index..=range.end().index;
+        let last_of_leaders = self.log().last_id_per_leader(self.group, range);
+        Ok(last_of_leaders.into_iter().map(from_log_id).collect())
+    }
+
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> io::Result<Vec<RaftEntry>> {
+        self.read(start, end, READ_BYTES, EntryPart::Whole).await
+    }
+
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<RaftEntry>> + OptionalSend
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let (from, to) = bounds(&range);
+        let log = self.clone();
+        let pieces = stream::try_unfold(from, move |next| {
+            let log = log.clone();
+            async move {
+                if next >= to {
+                    return Ok(None);
+                }
+                let entries = log.read_durable(next, to).await?;
+                let Some(last) = entries.last().map(|entry| entry.log_id.index) else {
+                    return Ok(None);
+                };
+                let entries = entries.into_iter().map(Ok);
+                Ok::<_, io::Error>(Some((stream::iter(entries), last + 1)))
+            }
+        });
+        let entries = pieces.flat_map(|piece| match piece {
+            Ok(entries) => entries.left_stream(),
+            Err(error) => stream::iter([Err(error)]).right_stream(),
+        });
+        Box::pin(entries)
+    }
+}
+
+impl RaftLogStorage<Types> for RaftLog {
+    type LogReader = RaftLog;
+
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
+        let state = self.log().log_state(self.group);
+        Ok(LogState {
+            last_purged_log_id: state.purged.map(from_log_id),
+            last_log_id: state.last.map(from_log_id),
+        })
+    }
+
+    async fn get_log_reader(&mut self) -> RaftLog {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
+        let (told, saved) = oneshot::channel();
+        let ack = Box::new(move |settled| drop(told.send(settled)));
+        let queued = self.log().save_vote(self.group, encode_vote(vote), ack);
+        queued.map_err(failed)?;
+        minikv_base::planted!("vote-not-fsynced" => return Ok(()));
+        saved.await.unwrap_or(Err(LogError::Closed)).map_err(failed)
+    }
+
+    async fn save_committed(&mut self, committed: Option<RaftLogId>) -> io::Result<()> {
+        self.log()
+            .set_committed(self.group, committed.as_ref().map(to_log_id));
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> io::Result<Option<RaftLogId>> {
+        Ok(self.log().committed(self.group).map(from_log_id))
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
+    where
+        I: IntoIterator<Item = RaftEntry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let entries = entries.into_iter().map(to_log).collect();
+        minikv_base::planted!("append-not-fsynced" => return self.acknowledge_at_once(entries, callback));
+        let ack = Box::new(move |settled: Result<(), LogError>| {
+            callback.io_completed(settled.map_err(failed));
+        });
+        self.log().append(self.group, entries, ack).map_err(failed)
+    }
+
+    async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
+        // No wait: what is appended next follows it in the same stream, and is acknowledged after it.
+        let after = last.map(|last| last.index);
+        let dropped = self.log().truncate_after(self.group, after, Box::new(drop));
+        let dropped = dropped.map_err(failed)?;
+        // Only recovery adds locations for entries that were never applied.
+        for payload in dropped {
+            let removed = self.store.places.remove(&Item::Payload(payload));
+            removed.map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    async fn purge(&mut self, id: RaftLogId) -> io::Result<()> {
+        // No wait: entries that reappear after a crash are harmless.
+        let purged = self.log().purge(self.group, to_log_id(&id), Box::new(drop));
+        purged.map_err(failed)
+    }
+}
+
+/// Faulty behavior for planted bugs.
+#[cfg(feature = "planted")]
+impl RaftLog {
+    /// Reports entries as durable as soon as they are queued.
+    fn acknowledge_at_once(
+        &self,
+        entries: Vec<minikv_storage::log::LogEntry>,
+        callback: IOFlushed<Types>,
+    ) -> io::Result<()> {
+        let queued = self.log().append(self.group, entries, Box::new(drop));
+        callback.io_completed(Ok(()));
+        queued.map_err(failed)
+    }
+}

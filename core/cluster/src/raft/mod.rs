@@ -1,0 +1,31 @@
+//! The openraft adapter. Only this folder uses openraft, so an upgrade or a different library
+//! affects nothing else.
+//!
+//! ```text
+//!   group ──> handle ──> openraft ──> log            entries and votes, durable in the node's log
+//!                                ├──> state_machine  committed entries go to `replica`, snapshots come and go
+//!                                ├──> network, wire  messages to the other members, by `replica::peers`; whose disks are full (`room`)
+//!                                └──> runtime        tasks, and a clock that runs slower where disks are slow (`pace`)
+//!   node::transport ──> handle, wire (responses to the other members' messages)
+//! ```
+//! Belongs here: translation between openraft and the rest of the core, openraft's settings
+//! (`handle`), and the parts of leadership transfer that openraft omits (`transfer`).
+//!
+//! Elsewhere: what callers of a group see (`group`), the group's rows on this node (`replica`), what an entry does (`state`).
+
+mod error;
+pub mod handle;
+pub mod log;
+pub(crate) mod network;
+mod pace;
+mod reversion;
+mod room;
+mod runtime;
+pub(crate) mod state_machine;
+#[cfg(test)]
+mod suite;
+mod transfer;
+pub mod types;
+pub mod wire;
+
+pub use self::error::RaftError;

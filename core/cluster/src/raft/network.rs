@@ -1,0 +1,246 @@
+//! openraft's network: its messages, encoded by `wire` and carried by `replica::peers`.
+//!
+//! Always true:
+//! * a transport failure is an error and never a grant. Otherwise a partitioned node would win
+//!   pre-votes that were never granted;
+//! * responses arrive in request order, because each request waits for the previous response;
+//! * committed entries are also durable on the leader, unless its disk stalls: a follower's
+//!   acknowledgment counts only after the leader's fsync. This does not slow writes, because the
+//!   leader responds after its own fsync anyway. Without it, a read on the leader would wait for
+//!   the fsync of entries that the others had committed without it.
+
+use std::future::Future;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{Either, select};
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_proto::peer::{ask, reply};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::impls::BasicNode;
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::storage::Snapshot;
+
+use super::log::RaftLog;
+use super::pace::Pace;
+use super::reversion::Acknowledgements;
+use super::room::MembersRoom;
+use super::state_machine::SnapshotData;
+use super::types::{Committed, RaftLogId, RaftVote, Types};
+use super::wire::{
+    append_out, appended_in, reminder_out, transfer_out, vote_in, vote_out, vote_request_out,
+    voted_in,
+};
+use crate::replica::peers::{PeerError, Peers};
+
+pub(crate) type RaftSnapshot = Snapshot<Committed, u64, BasicNode, SnapshotData>;
+
+/// The timeout for an append with entries, which the follower fsyncs. Extended if its disk is known
+/// to be slow.
+const APPEND_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// How long to wait for this node's own fsync of entries that a follower has acknowledged.
+const OWN_FSYNC_TIMEOUT: Duration = Duration::from_millis(1_000);
+
+pub(super) struct RaftNetwork {
+    pub group: GroupId,
+    pub peers: Arc<dyn Peers>,
+    pub log: RaftLog,
+    pub pace: Arc<Pace>,
+    pub room: Arc<MembersRoom>,
+    pub acknowledgements: Arc<Acknowledgements>,
+}
+
+/// A connection to one other member.
+pub(super) struct Connection {
+    to: NodeId,
+    group: GroupId,
+    peers: Arc<dyn Peers>,
+    log: RaftLog,
+    pace: Arc<Pace>,
+    room: Arc<MembersRoom>,
+    acknowledgements: Arc<Acknowledgements>,
+}
+
+impl RaftNetworkFactory<Types> for RaftNetwork {
+    type Network = Connection;
+
+    async fn new_client(&mut self, target: u64, _: &BasicNode) -> Connection {
+        Connection {
+            to: NodeId(target),
+            group: self.group,
+            peers: self.peers.clone(),
+            log: self.log.clone(),
+            pace: self.pace.clone(),
+            room: self.room.clone(),
+            acknowledgements: self.acknowledgements.clone(),
+        }
+    }
+}
+
+fn unreachable(error: PeerError) -> RPCError<Types> {
+    RPCError::Unreachable(Unreachable::new(&error))
+}
+
+impl Connection {
+    async fn ask<T>(
+        &self,
+        what: ask::What,
+        timeout: Duration,
+        decode: impl FnOnce(reply::What) -> io::Result<T>,
+    ) -> Result<T, RPCError<Types>> {
+        let asked = self.peers.ask(self.to, self.group, what, timeout);
+        let answer = asked.await.inspect_err(|_| self.room.not_heard(self.to));
+        let answer = answer.map_err(unreachable)?;
+        match &answer {
+            reply::What::Appended(appended) => {
+                self.pace.heard(self.to, appended.fsync_ms);
+                self.room.heard(self.to, appended.disk_full);
+            }
+            reply::What::Voted(voted) => self.pace.heard(self.to, voted.fsync_ms),
+            _ => {}
+        }
+        decode(answer).map_err(|error| unreachable(self.failed(error)))
+    }
+
+    /// The follower has rejected an entry that it acknowledged earlier. Notifies it, and returns
+    /// the error for openraft.
+    async fn remind(&self, vote: &RaftVote, acknowledged: &RaftLogId) -> RPCError<Types> {
+        let reminder = reminder_out(vote, acknowledged, self.pace.lead());
+        let response = self.ask(reminder, APPEND_TIMEOUT, appended_in).await;
+        if matches!(response, Ok(AppendEntriesResponse::Conflict)) {
+            (self.acknowledgements).report(self.group, self.to, vote, acknowledged.index);
+        }
+        unreachable(self.failed("it lacks entries that it acknowledged"))
+    }
+
+    fn failed(&self, why: impl ToString) -> PeerError {
+        PeerError {
+            node: self.to,
+            why: why.to_string(),
+        }
+    }
+}
+
+impl RaftNetworkV2<Types> for Connection {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let last = request.entries.last().map(|entry| entry.log_id.index);
+        let usual = last.map_or(option.hard_ttl(), |_| APPEND_TIMEOUT);
+        let timeout = self.pace.fsync_timeout(self.to, usual);
+        minikv_base::planted!("append-failure-is-success" => return self.append_always(request, timeout).await);
+        let (vote, previous) = (request.vote, request.prev_log_id);
+        let append = append_out(request, self.pace.lead());
+        let appended = self.ask(append, timeout, appended_in).await?;
+        if appended == AppendEntriesResponse::Conflict
+            && let Some(acknowledged) = self.acknowledgements.newest(self.to, &vote)
+            && previous.is_some_and(|previous| previous.index <= acknowledged.index)
+        {
+            return Err(Box::pin(self.remind(&vote, &acknowledged)).await);
+        }
+        if let Some(last) = last
+            && appended == AppendEntriesResponse::Success
+        {
+            self.log.wait_until_durable(last, OWN_FSYNC_TIMEOUT).await;
+        }
+        Ok(appended)
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let request = vote_request_out(request, false);
+        let timeout = self.pace.slowdown.stretched(option.hard_ttl());
+        self.ask(request, timeout, voted_in).await
+    }
+
+    // openraft's default implementation grants without asking.
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        minikv_base::planted!("pre-vote-granted-on-failure" => return self.pre_vote_always(request, option).await);
+        let request = vote_request_out(request, true);
+        let timeout = self.pace.slowdown.stretched(option.hard_ttl());
+        self.ask(request, timeout, voted_in).await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: RaftVote,
+        snapshot: RaftSnapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let unreachable = |error: PeerError| StreamingError::Unreachable(Unreachable::new(&error));
+        let SnapshotData::Outgoing(snapshot) = snapshot.snapshot else {
+            let why = "a received snapshot cannot be forwarded";
+            return Err(unreachable(self.failed(why)));
+        };
+        let sent = snapshot.send(&*self.peers, self.to, vote_out(&vote));
+        match select(pin!(cancel), pin!(sent)).await {
+            Either::Left((closed, _)) => Err(StreamingError::Closed(closed)),
+            Either::Right((Ok(vote), _)) => {
+                let vote = vote_in(Some(vote));
+                let vote = vote.map_err(|error| unreachable(self.failed(error)))?;
+                Ok(SnapshotResponse::new(vote))
+            }
+            Either::Right((Err(error), _)) => Err(unreachable(error)),
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let decode = |answer| match answer {
+            reply::What::Transferred(_) => Ok(Ok(())),
+            _ => Err(io::Error::other(
+                "unexpected response type for a leadership transfer",
+            )),
+        };
+        let timeout = self.pace.slowdown.stretched(option.hard_ttl());
+        self.ask(transfer_out(&request), timeout, decode).await
+    }
+}
+
+/// Faulty behavior for planted bugs.
+#[cfg(feature = "planted")]
+impl Connection {
+    /// Treats a failure as a success.
+    async fn append_always(
+        &self,
+        request: AppendEntriesRequest<Types>,
+        timeout: Duration,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let append = append_out(request, self.pace.lead());
+        let answer = self.ask(append, timeout, appended_in).await;
+        Ok(answer.unwrap_or(AppendEntriesResponse::Success))
+    }
+
+    /// Treats a failure as a grant.
+    async fn pre_vote_always(
+        &self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let vote = request.vote;
+        let request = vote_request_out(request, true);
+        let answer = self.ask(request, option.hard_ttl(), voted_in).await;
+        Ok(answer.unwrap_or_else(|_| VoteResponse::new(vote, None, true)))
+    }
+}

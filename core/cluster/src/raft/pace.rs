@@ -1,0 +1,196 @@
+//! Sets the speed of openraft's clock for one member of a group. It runs slower when disks are
+//! slow, which lengthens its timeouts.
+//!
+//! An election takes about five sequential fsyncs: the candidate and the voters save the vote
+//! before sending it, each behind its disk's pending writes, and the new leader saves it again.
+//! With timeouts for fast disks and 200 ms fsyncs, the next candidate would start before the
+//! previous one could win. openraft's timeouts are fixed at startup, so its clock (`runtime`) is
+//! slowed instead, which scales all of them together.
+//!
+//! ```text
+//!   leader    ── append, "the majority's fsyncs take 200 ms" ──> followers      election timeout 1 s instead of 400 ms
+//!       └────<── appended, "mine take 210 ms" ─────────────────────┘
+//! ```
+//! Always true:
+//! * while a majority has fsyncs of up to 80 ms, the timeouts are those of `handle`. At 500 ms they
+//!   are six times as long, and never longer;
+//! * a leader uses the majority's fsync time, and each follower the slower of that and its own. So
+//!   no follower times out between two heartbeats, and one slow disk does not delay the election of
+//!   another leader.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::ids::NodeId;
+use minikv_storage::log::Log;
+use parking_lot::Mutex;
+
+use super::handle::ELECTION_TIMEOUT;
+use super::runtime::Slowdown;
+
+/// Sequential fsyncs per election.
+const ELECTION_FSYNCS: u32 = 5;
+const MOST: f64 = 6.25;
+/// The fsync time at which `MOST` is reached. A disk that hung for a minute must not make the
+/// leader wait that long for a lost response.
+const SLOWEST_FSYNC: Duration = Duration::from_millis(500);
+/// How long a member's reported fsync time stays valid.
+const BELIEVED_FOR: Duration = Duration::from_secs(10);
+
+/// See the file header.
+pub(crate) struct Pace {
+    log: Arc<Log>,
+    pub slowdown: Arc<Slowdown>,
+    known: Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// The fsync times of other members, and when they were reported.
+    others: BTreeMap<NodeId, (Duration, Instant)>,
+    /// Fsyncs of a majority take at most this long.
+    majority: Duration,
+    leads: bool,
+    /// When a leader was last heard from. `None`: not yet.
+    led_at: Option<Instant>,
+}
+
+/// How many times longer than usual the timeouts must be.
+fn factor(fsync: Duration) -> f64 {
+    let election = fsync * ELECTION_FSYNCS;
+    (election.as_secs_f64() / ELECTION_TIMEOUT.as_secs_f64()).clamp(1.0, MOST)
+}
+
+/// The longest fsync time within the fastest majority, from the members' reports. `None` if there
+/// are too few reports.
+fn majority(mut members: Vec<Duration>) -> Option<Duration> {
+    members.sort_unstable();
+    let known = members.len();
+    members.get(known / 2).copied().filter(|_| known > 1)
+}
+
+fn timeout(fsync: Duration, usual: Duration) -> Duration {
+    usual.max(fsync.min(SLOWEST_FSYNC) * 4)
+}
+
+fn millis(time: Duration) -> u32 {
+    u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
+}
+
+impl Pace {
+    pub fn new(log: Arc<Log>) -> Arc<Pace> {
+        let pace = Pace {
+            log,
+            slowdown: Arc::default(),
+            known: Mutex::default(),
+        };
+        pace.change(|_| {});
+        Arc::new(pace)
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Known) -> T) -> T {
+        let own = self.log.usual_fsync();
+        let mut known = self.known.lock();
+        let changed = change(&mut known);
+        let fsync = match known.leads {
+            true => known.majority,
+            false => known.majority.max(own),
+        };
+        self.slowdown.set(factor(fsync));
+        changed
+    }
+
+    /// For another member: this node's fsyncs, in milliseconds.
+    pub(crate) fn own_ms(&self) -> u32 {
+        millis(self.log.usual_fsync())
+    }
+
+    /// For followers, with each append: the majority's fsyncs, in milliseconds.
+    pub fn lead(&self) -> u32 {
+        self.change(|known| {
+            known.leads = true;
+            millis(known.majority)
+        })
+    }
+
+    /// Records the majority's fsync time that a leader sent with an append.
+    pub fn follow(&self, majority_ms: u32) {
+        self.change(|known| {
+            known.leads = false;
+            known.led_at = Some(clock::now());
+            known.majority = Duration::from_millis(majority_ms.into());
+        });
+    }
+
+    /// When a leader was last heard from. `None`: not yet.
+    pub(super) fn led_at(&self) -> Option<Instant> {
+        self.known.lock().led_at
+    }
+
+    /// Records another member's fsync time.
+    pub fn heard(&self, from: NodeId, fsync_ms: u32) {
+        let own = self.log.usual_fsync();
+        self.change(|known| {
+            let now = clock::now();
+            let fsync = Duration::from_millis(fsync_ms.into());
+            known.others.insert(from, (fsync, now));
+            known
+                .others
+                .retain(|_, (_, said_at)| now.since(*said_at) < BELIEVED_FOR);
+            let others = known.others.values().map(|(fsync, _)| *fsync);
+            if let Some(majority) = majority(others.chain([own]).collect()) {
+                known.majority = majority;
+            }
+        });
+    }
+
+    /// The time that a member gets to fsync an append, behind its pending writes, and to respond.
+    /// At least `usual`.
+    pub(crate) fn fsync_timeout(&self, member: NodeId, usual: Duration) -> Duration {
+        let known = self.known.lock();
+        let fsync = known.others.get(&member).map(|(fsync, _)| *fsync);
+        timeout(fsync.unwrap_or(known.majority), usual)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// The documented recovery times hold for fsyncs of up to 80 ms. On slower disks, an election
+    /// has time to finish.
+    #[test]
+    fn timeouts_grow_only_on_slow_disks() {
+        for fast in [0, 1, 20, 80] {
+            assert_eq!(factor(fast * MS), 1.0);
+        }
+        assert_eq!(factor(200 * MS), 2.5);
+        assert_eq!(factor(500 * MS), 6.25);
+        assert_eq!(factor(30_000 * MS), MOST);
+    }
+
+    /// A node hangs for a minute, resumes and is killed. The leader must soon notice that its last
+    /// message was lost.
+    #[test]
+    fn timeout_is_capped_after_a_disk_hang() {
+        assert_eq!(timeout(5 * MS, 1_000 * MS), 1_000 * MS);
+        assert_eq!(timeout(500 * MS, 1_000 * MS), 2_000 * MS);
+        assert_eq!(timeout(60_000 * MS, 1_000 * MS), 2_000 * MS);
+        assert_eq!(factor(SLOWEST_FSYNC), MOST);
+    }
+
+    /// Two members can elect a leader without the third.
+    #[test]
+    fn one_slow_disk_of_three_does_not_count() {
+        let majority = |ms: &[u32]| majority(ms.iter().map(|ms| *ms * MS).collect());
+        assert_eq!(majority(&[500, 1, 2]), Some(2 * MS));
+        assert_eq!(majority(&[500, 1, 400]), Some(400 * MS));
+        assert_eq!(majority(&[500, 1, 2, 400, 3]), Some(3 * MS));
+        assert_eq!(majority(&[500, 1]), Some(500 * MS), "the third is dead");
+        assert_eq!(majority(&[500]), None, "no other member has reported yet");
+    }
+}

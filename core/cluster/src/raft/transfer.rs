@@ -1,0 +1,101 @@
+//! Transfers the leadership to another voter.
+//!
+//! openraft sends the request once and never cancels it: from then on, this leader accepts no
+//! writes and sends no heartbeats. If the request is lost or its receiver lags, the group waits for
+//! an election timeout, which takes seconds on slow disks. So the request is repeated until another
+//! node leads.
+//!
+//! Always true: this only requests a transfer. An election decides the leader.
+//!
+//! Elsewhere: when a leader steps down (`leader`).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::ids::NodeId;
+use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
+
+use super::RaftError;
+use super::handle::RaftHandle;
+
+/// How long the target has to take over before the next request, on fast disks.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The term and time of this member's last transfer request.
+#[derive(Default)]
+pub(super) struct LastTransfer(Mutex<Option<(u64, Instant)>>);
+
+impl RaftHandle {
+    /// The voter that should lead next. `None`: this node does not lead, or is the only voter.
+    pub(crate) fn transfer_target(&self) -> Option<NodeId> {
+        let voters = self.voters().into_iter().flatten();
+        self.best_last(voters.map(|node| node.0)).pop()
+    }
+
+    /// Ranks those of `nodes` that this leader replicates to, best last: by matched log index, then
+    /// by most recent response.
+    fn best_last(&self, nodes: impl Iterator<Item = u64>) -> Vec<NodeId> {
+        let watched = self.raft().metrics();
+        let metrics = watched.borrow_watched();
+        let rank = |node: u64| {
+            let matched = metrics.replication.as_ref()?.get(&node)?;
+            let answered = metrics.heartbeat.as_ref()?.get(&node).copied().flatten();
+            Some((matched.as_ref().map(|at| at.index), answered, node))
+        };
+        let others = nodes.filter(|node| *node != metrics.id);
+        let ranked: BTreeSet<_> = others.filter_map(rank).collect();
+        ranked.into_iter().map(|(.., node)| NodeId(node)).collect()
+    }
+
+    /// If this node leads, asks another voter to take over. Does not wait for the result.
+    pub(crate) async fn request_transfer(&self, to: NodeId) -> Result<(), RaftError> {
+        let status = self.status();
+        let Some(among) = self.among.as_ref().filter(|_| status.leads) else {
+            return Ok(());
+        };
+        *among.last_transfer.0.lock() = Some((status.term, clock::now()));
+        Ok(self.raft().trigger().transfer_leader(to.0).await?)
+    }
+
+    /// The node to try next, if this leader has requested a transfer and no node has taken over in
+    /// time.
+    pub(crate) fn overdue_transfer(&self) -> Option<NodeId> {
+        let (term, asked) = (*self.among.as_ref()?.last_transfer.0.lock())?;
+        let is_overdue = term == self.status().term && asked.elapsed() > self.attempt_timeout();
+        is_overdue.then(|| self.transfer_target()).flatten()
+    }
+
+    /// Tries these nodes in turn, most up to date first, until one takes over. Returns false if
+    /// this node still leads.
+    pub async fn transfer_leadership(&self, to: &BTreeSet<u64>, timeout: Duration) -> bool {
+        let deadline = clock::now() + timeout;
+        let mut left = self.best_last(to.iter().copied());
+        while let Some(node) = left.pop() {
+            if let Err(error) = self.request_transfer(node).await {
+                tracing::debug!(%error, node = node.0, "leadership was not transferred");
+                return false;
+            }
+            // Wait until the target wins an election and this node learns of it.
+            let until = deadline.min(clock::now() + self.attempt_timeout());
+            while clock::now() < until {
+                if !self.status().leads {
+                    return true;
+                }
+                clock::sleep(Duration::from_millis(10)).await;
+            }
+            if clock::now() >= deadline {
+                break;
+            }
+        }
+        !self.status().leads
+    }
+
+    fn attempt_timeout(&self) -> Duration {
+        match &self.among {
+            Some(among) => among.pace.slowdown.stretched(ATTEMPT_TIMEOUT),
+            None => ATTEMPT_TIMEOUT,
+        }
+    }
+}

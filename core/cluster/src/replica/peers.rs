@@ -1,0 +1,89 @@
+//! A replica's interface to the other nodes: requests that either get a response in time or fail.
+//!
+//! The node's transport implements `Peers`, so that groups do not depend on it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_proto::peer::{ask, reply};
+use minikv_state::cluster_version::ClusterVersion;
+use parking_lot::Mutex;
+
+/// A node that did not respond is tried last for this long.
+const ASK_LAST_FOR: Duration = Duration::from_secs(10);
+
+/// A request timed out, had no connection or was rejected. It is unknown whether it arrived.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("node {} cannot be reached: {why}", node.0)]
+pub struct PeerError {
+    pub node: NodeId,
+    pub why: String,
+}
+
+pub trait Peers: Send + Sync + 'static {
+    /// The nodes that are known without reading any group: this node's founders or seeds, and the
+    /// cluster's nodes.
+    fn nodes(&self) -> Vec<NodeId>;
+
+    /// Whether entries may use the features of this cluster version.
+    fn may_write(&self, version: ClusterVersion) -> bool;
+
+    /// Sends a request to the replica of `group` on node `to`.
+    fn ask(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        what: ask::What,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<reply::What, PeerError>>;
+}
+
+/// The `Peers` of a standalone node.
+pub(crate) struct NoPeers;
+
+impl Peers for NoPeers {
+    fn nodes(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    fn may_write(&self, version: ClusterVersion) -> bool {
+        version <= ClusterVersion::FIRST
+    }
+
+    fn ask(
+        &self,
+        node: NodeId,
+        _: GroupId,
+        _: ask::What,
+        _: Duration,
+    ) -> BoxFuture<'static, Result<reply::What, PeerError>> {
+        let why = "this node has no peers".to_owned();
+        Box::pin(std::future::ready(Err(PeerError { node, why })))
+    }
+}
+
+/// Nodes that have not responded recently, and since when.
+#[derive(Debug, Default)]
+pub(crate) struct UnresponsivePeers(Mutex<BTreeMap<NodeId, Instant>>);
+
+impl UnresponsivePeers {
+    /// Moves them to the end; the others keep their order.
+    pub(crate) fn put_last(&self, nodes: &mut [NodeId]) {
+        let mut unresponsive = self.0.lock();
+        unresponsive.retain(|_, since| since.elapsed() < ASK_LAST_FOR);
+        if !unresponsive.is_empty() {
+            nodes.sort_by_key(|node| unresponsive.contains_key(node));
+        }
+    }
+
+    pub fn note(&self, node: NodeId, has_answered: bool) {
+        let mut unresponsive = self.0.lock();
+        match has_answered {
+            true => _ = unresponsive.remove(&node),
+            false => _ = unresponsive.insert(node, clock::now()),
+        }
+    }
+}

@@ -1,0 +1,293 @@
+//! Receiving a snapshot from another member, and cleaning up after it was installed.
+//!
+//! Always true:
+//! * `receive` changes no row: the files stay in a separate directory until openraft installs them;
+//! * it keeps no list of all payloads in memory. A payload of an entry beyond this replica's log
+//!   gets its location as it arrives. If the snapshot is never installed, applying that entry
+//!   replaces the location, or the cleanup after a later snapshot removes it;
+//! * when `receive` returns, the files are durable here, and so are all payloads that their rows
+//!   reference and this replica lacked;
+//! * the directory is removed last. A start that finds it repeats the cleanup.
+//!
+//! Elsewhere: when a snapshot is fetched and installed (`group::install`), the sending side (`snapshot_sender`).
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minikv_base::env::disk::Disk;
+use minikv_base::ids::{ChunkId, PayloadId, StageId, VShard};
+use minikv_proto::peer::{self, payload};
+use minikv_state::read::{self, Reference};
+use minikv_storage::engine::incoming::{IncomingCheckpoint, ReceivedCheckpoint};
+use minikv_storage::engine::manifest::Manifest;
+use minikv_storage::engine::{EngineError, View};
+use minikv_storage::log::{Hold, Item, OverlayLoan, Place};
+
+use super::payload_set::PayloadSet;
+use super::snapshot_sender::{SnapshotError, SnapshotSource};
+use super::{Mark, Replica};
+
+/// Payloads requested per message.
+const MAX_PAYLOADS_ASKED: usize = 256;
+/// Items of the location index that are read together.
+const PAGE: usize = 4096;
+
+/// The directory into which a group's snapshots are received, on the engine's disk.
+#[derive(Clone)]
+pub struct SnapshotDir {
+    pub disk: Arc<dyn Disk>,
+    pub dir: PathBuf,
+}
+
+/// A snapshot that is durable here, with all data that its rows reference.
+pub struct ReceivedSnapshot {
+    pub prepared: ReceivedCheckpoint,
+    /// Fetched payloads of entries within this replica's log. Their locations are recorded just
+    /// before the installation, because until then openraft may truncate those entries and remove
+    /// the same locations.
+    pub payloads: Vec<(Item, Option<Place>)>,
+    /// Keeps the location index from being marked complete past those payloads until they are
+    /// recorded.
+    pub _holds: Vec<Hold>,
+    /// Space for the new manifest.
+    pub _loan: Option<OverlayLoan>,
+}
+
+/// Fetches a checkpoint and the payloads that it references. Durable when this returns; no row has
+/// changed yet.
+pub async fn receive(
+    replica: &Replica,
+    source: &dyn SnapshotSource,
+    manifest: &Bytes,
+) -> Result<ReceivedSnapshot, SnapshotError> {
+    let loan = replica.store.room_for_checkpoint()?;
+    let SnapshotDir { disk, dir } = &replica.snapshot_dir;
+    let bytes: u64 = {
+        let manifest = Manifest::decode("received manifest", manifest)?;
+        manifest.runs.iter().map(|run| run.len).sum()
+    };
+    let above = dir.parent().unwrap_or(dir);
+    disk.create_dir_all(above)?;
+    let free = disk.space(above)?.free;
+    // Every file twice, and as much again for the payloads and for other writers.
+    if free < 3 * bytes {
+        return Err(SnapshotError::NoRoom { free, bytes });
+    }
+    let incoming = IncomingCheckpoint::begin(disk.clone(), dir.clone(), manifest).await?;
+    for dir in above.ancestors().take(2) {
+        disk.sync_dir(dir).await?;
+    }
+    for (file, len) in incoming.files().collect::<Vec<_>>().into_iter().enumerate() {
+        let mut at = 0;
+        while at < len {
+            let piece = source.piece(file, at).await?;
+            if piece.is_empty() {
+                let what = format!("file {file} ends at {at} instead of {len}");
+                return Err(SnapshotError::Unexpected(what));
+            }
+            let got = piece.len() as u64;
+            incoming.write(file, at, piece).await?;
+            at += got;
+        }
+    }
+    let prepared = incoming.finish(true).await?;
+    let mut received = ReceivedSnapshot {
+        prepared,
+        payloads: Vec::new(),
+        _holds: Vec::new(),
+        _loan: loan,
+    };
+    minikv_base::planted!("half-installed-snapshot" => return Ok(received));
+    fetch_payloads(replica, source, &mut received).await?;
+    Ok(received)
+}
+
+/// The last index that this member has applied or has in its log.
+fn log_end(replica: &Replica) -> u64 {
+    let last = replica.store.log.log_state(replica.id).last;
+    last.map_or(0, |at| at.index).max(replica.applied())
+}
+
+/// Fetches the payloads that the snapshot references and this replica lacks. A payload of an entry
+/// that is not applied here counts as missing even if the entry is in the log: openraft may
+/// truncate or purge the log, which removes the payload's location.
+async fn fetch_payloads(
+    replica: &Replica,
+    source: &dyn SnapshotSource,
+    received: &mut ReceivedSnapshot,
+) -> Result<(), SnapshotError> {
+    let (places, applied, end) = (&replica.store.places, replica.applied(), log_end(replica));
+    let named = named_payloads(&received.prepared.rows())?;
+    let (mut unchecked, mut names) = (named.iter(), Vec::new());
+    loop {
+        while names.len() < MAX_PAYLOADS_ASKED
+            && let Some(id) = unchecked.next()
+        {
+            if id.index > applied || places.get(&Item::Payload(id))?.is_none() {
+                names.push(id);
+            }
+        }
+        if names.is_empty() {
+            break;
+        }
+        let asked = names.iter().map(|id| peer::PayloadName {
+            index: id.index,
+            term: id.term,
+        });
+        let found = source.payloads(asked.collect()).await?;
+        if found.is_empty() || found.len() > names.len() {
+            let what = "the leader's response has an unexpected number of payloads".to_owned();
+            return Err(SnapshotError::Unexpected(what));
+        }
+        let mut batch = Vec::new();
+        for (id, found) in names.drain(..found.len()).zip(found) {
+            match found.what {
+                Some(payload::What::Bytes(bytes)) => batch.push((id, bytes)),
+                Some(payload::What::Damaged(what)) => {
+                    let item = Item::Payload(id);
+                    // Another replica may have an intact copy. It is fetched once the rows are
+                    // installed.
+                    replica
+                        .store
+                        .damage
+                        .note_missing(item, format!("{item}: at its leader: {what}"));
+                }
+                // A later entry dropped it, and no read is served here before that entry is
+                // applied.
+                None => {}
+            }
+        }
+        let ids: Vec<PayloadId> = batch.iter().map(|(id, _)| *id).collect();
+        let written = replica.store.log.append_payloads(batch).await?;
+        let deferred = received.payloads.len();
+        for (id, place) in ids.into_iter().zip(written.places) {
+            if id.index > end {
+                places.insert(&Item::Payload(id), place)?;
+            } else {
+                received.payloads.push((Item::Payload(id), Some(place)));
+            }
+        }
+        if received.payloads.len() > deferred {
+            received._holds.extend(written.hold);
+        }
+    }
+    if log_end(replica) > end {
+        // Truncating the new entries would remove locations that were recorded above.
+        let what = "the log grew while the snapshot was being received".to_owned();
+        return Err(SnapshotError::Unexpected(what));
+    }
+    Ok(())
+}
+
+/// The payloads that the rows of all shards reference.
+fn named_payloads(rows: &dyn View) -> Result<PayloadSet, EngineError> {
+    let mut payloads = PayloadSet::default();
+    read::references_of_all_vshards(rows, &mut |named| {
+        if let Reference::Payload(id) = named {
+            payloads.insert(id);
+        }
+    })?;
+    Ok(payloads)
+}
+
+/// Referenced stages, with the number of chunks of each.
+#[derive(Default)]
+struct NamedStages(BTreeMap<(VShard, StageId), u32>);
+
+impl NamedStages {
+    fn of_vshard(rows: &dyn View, vshard: VShard) -> Result<NamedStages, EngineError> {
+        let mut stages = NamedStages::default();
+        read::references_of_vshard(rows, vshard, &mut |named| stages.add(named))?;
+        Ok(stages)
+    }
+
+    fn add(&mut self, named: Reference) {
+        let (stage, chunks) = match named {
+            Reference::Payload(_) | Reference::FreePayload(_) => return,
+            Reference::Stage(vshard, stage) => ((vshard, stage), u32::MAX),
+            Reference::Chunks(run) | Reference::Free(run) => ((run.vshard, run.stage), run.count),
+        };
+        let known = self.0.entry(stage).or_default();
+        *known = chunks.max(*known);
+    }
+
+    fn contains(&self, chunk: &ChunkId) -> bool {
+        let chunks = self.0.get(&(chunk.vshard, chunk.stage));
+        chunks.is_some_and(|chunks| chunk.ordinal < *chunks)
+    }
+}
+
+/// After an installation, drops the data that the new rows do not reference, and then removes the
+/// receive directory. Does nothing if that directory does not exist.
+pub async fn clean_up(replica: &Replica) -> io::Result<()> {
+    let SnapshotDir { disk, dir } = &replica.snapshot_dir;
+    if let Err(error) = disk.list(dir) {
+        return match error.kind() {
+            io::ErrorKind::NotFound => Ok(()),
+            _ => Err(error),
+        };
+    }
+    // Take this before reading the rows: data written up to this index is either referenced by
+    // these rows or by none.
+    let upto = replica.applied();
+    forget_unnamed(replica, upto).map_err(io::Error::other)?;
+    let recorded = replica.store.checkpoint_places().await;
+    recorded.map_err(io::Error::other)?;
+    remove_received(replica)
+}
+
+/// Removes a snapshot that was not installed.
+pub fn remove_received(replica: &Replica) -> io::Result<()> {
+    let SnapshotDir { disk, dir } = &replica.snapshot_dir;
+    for file in disk.list(dir)? {
+        disk.remove(&file.path)?;
+    }
+    disk.remove(dir)
+}
+
+fn forget_unnamed(replica: &Replica, upto: u64) -> Result<(), EngineError> {
+    let view = replica.view();
+    let (mut payloads, mut freed) = (named_payloads(&*view)?, NamedStages::default());
+    read::references_of_free_list(&*view, &mut |named| match named {
+        Reference::FreePayload(id) => payloads.insert(id),
+        named => freed.add(named),
+    })?;
+    // Frames are sorted by shard, so only the stages of one shard are in memory at a time.
+    let (mut vshard, mut stages) = (None, NamedStages::default());
+    let places = &replica.store.places;
+    let mut after = None;
+    loop {
+        let page = places.items(after.as_ref(), PAGE)?;
+        for item in &page {
+            let garbage = match item {
+                Item::Payload(id) => {
+                    id.group == replica.id && id.index <= upto && !payloads.contains(id)
+                }
+                Item::Frame { chunk, .. }
+                    if chunk.stage.group == replica.id && chunk.stage.index <= upto =>
+                {
+                    if vshard.replace(chunk.vshard) != Some(chunk.vshard) {
+                        stages = NamedStages::of_vshard(&*view, chunk.vshard)?;
+                    }
+                    !stages.contains(chunk) && !freed.contains(chunk)
+                }
+                Item::Frame { .. } => false,
+            };
+            if garbage {
+                places.remove(item)?;
+            }
+        }
+        match page.last() {
+            Some(last) if page.len() == PAGE => after = Some(*last),
+            _ => return Ok(()),
+        }
+    }
+}
+
+/// The applied mark of a snapshot.
+pub fn mark_of(received: &ReceivedSnapshot) -> io::Result<Mark> {
+    Mark::decode(received.prepared.applied())
+}

@@ -1,0 +1,13 @@
+//! From a key to the group that owns it.
+//!
+//! ```text
+//!   (bucket, key) --xxh3--> vshard (256) --map--> group (1..) --registry--> this node's member, or a client for a remote group
+//! ```
+//! Elsewhere: what a group does with a command (`group`).
+
+mod assignment;
+pub mod map;
+mod min_cost_flow;
+pub mod planner;
+pub mod router;
+pub(crate) mod waiting_writes;

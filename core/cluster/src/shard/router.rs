@@ -1,0 +1,148 @@
+//! Routes a key to its group, and to this node's handle for that group.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minikv_base::ids::{BucketId, GroupId, VShard};
+use minikv_base::jobs::Jobs;
+use minikv_base::types::{Bucket, KvError};
+use minikv_proto::entry as wire;
+use minikv_state::read;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
+
+use super::map::{Home, ShardMap};
+use super::waiting_writes::WaitingWrites;
+use crate::group::Group;
+use crate::group::cluster_cache::ClusterCache;
+use crate::group::registry::Registry;
+
+pub struct Router {
+    pub groups: Arc<Registry>,
+    /// The nodes and placements that this node knows of.
+    pub cluster_cache: Arc<ClusterCache>,
+    map: RwLock<Arc<ShardMap>>,
+    pub background: BackgroundWork,
+    pub jobs: Jobs,
+    /// Writes that wait for a quota share.
+    pub waiting: WaitingWrites,
+}
+
+/// Counts work that continues after its response was sent. A clean shutdown waits for it.
+#[derive(Default)]
+pub struct BackgroundWork {
+    count: Mutex<usize>,
+    ended: Notify,
+}
+
+impl BackgroundWork {
+    pub fn begin(&self) {
+        *self.count.lock() += 1;
+    }
+
+    pub fn end(&self) {
+        *self.count.lock() -= 1;
+        self.ended.notify_waiters();
+    }
+
+    pub async fn wait_until_done(&self) {
+        loop {
+            let ended = self.ended.notified();
+            tokio::pin!(ended);
+            ended.as_mut().enable();
+            if *self.count.lock() == 0 {
+                return;
+            }
+            ended.await;
+        }
+    }
+}
+
+/// Where a key lives.
+#[derive(Clone)]
+pub struct Route {
+    pub group: Arc<Group>,
+    pub vshard: VShard,
+    pub epoch: u64,
+}
+
+impl Route {
+    /// The target of a command that was planned with this bucket state.
+    pub fn target(&self, bucket: &Bucket, key: &Bytes) -> wire::Target {
+        wire::Target {
+            bucket: bucket.id.0,
+            key: key.clone(),
+            epoch: bucket.epoch,
+            vshard_epoch: self.epoch,
+            origin: Bytes::new(),
+        }
+    }
+}
+
+impl Router {
+    pub fn new(
+        groups: Arc<Registry>,
+        cluster_cache: Arc<ClusterCache>,
+        data_groups: u16,
+    ) -> Router {
+        Router {
+            groups,
+            cluster_cache,
+            map: RwLock::new(Arc::new(ShardMap::initial(data_groups))),
+            background: BackgroundWork::default(),
+            jobs: Jobs::default(),
+            waiting: WaitingWrites::default(),
+        }
+    }
+
+    pub fn map(&self) -> Arc<ShardMap> {
+        self.map.read().clone()
+    }
+
+    pub fn route(&self, bucket: BucketId, key: &[u8]) -> Result<Route, KvError> {
+        let (vshard, home) = self.map().home_of(bucket, key);
+        Ok(Route {
+            group: self.groups.get(home.group)?,
+            vshard,
+            epoch: home.epoch,
+        })
+    }
+
+    pub fn directory(&self) -> Result<Arc<Group>, KvError> {
+        self.groups.get(GroupId::DIRECTORY)
+    }
+
+    /// All groups that own shards. Fails if one of them cannot be reached from this node.
+    pub fn data_groups(&self) -> Result<Vec<Arc<Group>>, KvError> {
+        let map = self.map();
+        map.groups().map(|group| self.groups.get(group)).collect()
+    }
+
+    /// Loads the cluster's initial map once the number of data groups is known; returns `None`
+    /// before that. (Shards do not move.)
+    pub fn load_initial_map(&self) -> Option<()> {
+        let data_groups = self.cluster_cache.with(|known| known.data_groups);
+        if data_groups == 0 {
+            return None;
+        }
+        *self.map.write() = Arc::new(ShardMap::initial(data_groups));
+        Some(())
+    }
+
+    /// Reads the map from the directory, after a group has reported that ours is stale.
+    pub async fn reload_map(&self) -> Result<(), KvError> {
+        let homes = self.directory()?.query(read::vshard_homes).await?;
+        let homes = homes.iter().map(|home| {
+            let group = u16::try_from(home.group).map(GroupId).ok()?;
+            Some(Home {
+                group,
+                epoch: home.epoch,
+            })
+        });
+        let homes: Option<Vec<Home>> = homes.collect();
+        let map = homes.and_then(ShardMap::of_homes);
+        let map = map.ok_or_else(|| KvError::Damaged("the shard map".to_owned()))?;
+        *self.map.write() = Arc::new(map);
+        Ok(())
+    }
+}

@@ -1,0 +1,82 @@
+//! Lost segments that the location index still references.
+//!
+//! Always true:
+//! * a lost segment is reported once, however many items it held;
+//! * it stays reported until the file is put back, or no item in the lost part is left;
+//! * the index keeps the locations of lost items, so putting the file back makes them readable again.
+//!
+//! Elsewhere: detecting lost files (`log::loss`, `log::file_check`), repair from other replicas
+//! (`node::background::file_check`).
+
+use minikv_base::ids::{GroupId, PayloadId};
+use minikv_storage::engine::EngineError;
+use minikv_storage::log::{Item, LostSegment, Place};
+
+use super::Store;
+
+/// Number of payloads looked up per page.
+const PAGE: usize = 1024;
+
+impl Store {
+    /// The lost segment that held the record at this location, if any. Only meaningful for a
+    /// location in the index, because a segment that compaction has deleted also counts as missing.
+    fn loss_at(&self, place: Place) -> Option<LostSegment> {
+        let lost = (self.log).segment_fault(place.stream, place.position.segment());
+        lost.filter(|lost| lost.fault.affects(place))
+    }
+
+    /// Returns an item's location according to the index and, if its segment is lost, the loss.
+    pub fn locate(&self, item: &Item) -> Result<Option<(Place, Option<LostSegment>)>, EngineError> {
+        loop {
+            let Some(place) = self.places.get(item)? else {
+                return Ok(None);
+            };
+            let lost = self.loss_at(place);
+            // Compaction may have moved the item and deleted its segment between the two lookups.
+            if lost.is_none() || self.places.get(item)? == Some(place) {
+                return Ok(Some((place, lost)));
+            }
+        }
+    }
+
+    /// Whether an item is stored on this node, as far as is known without reading it.
+    pub(crate) fn is_stored(&self, item: &Item) -> Result<bool, EngineError> {
+        Ok(matches!(self.locate(item)?, Some((_, None))))
+    }
+
+    /// Lost segments that the index still references, in ascending order.
+    pub fn lost_segments(&self) -> Vec<LostSegment> {
+        let segments = self.places.segments().into_iter();
+        let lost =
+            segments.filter_map(|(stream, number, _)| self.log.segment_fault(stream, number));
+        // Checked again, because compaction may have emptied and deleted the segment in the meantime.
+        lost.filter(|lost| self.places.live(lost.stream, lost.number).items > 0)
+            .collect()
+    }
+
+    /// Removes from the index the lost payloads of entries after `applied`. No row references them,
+    /// so nothing else would remove them.
+    pub fn forget_lost_entries(&self, group: GroupId, applied: u64) -> Result<(), EngineError> {
+        let mut after = Item::Payload(PayloadId {
+            group,
+            index: applied,
+            term: u64::MAX,
+        });
+        loop {
+            let page = self.places.items(Some(&after), PAGE)?;
+            for item in &page {
+                let payload = match item {
+                    Item::Payload(payload) if payload.group == group => *payload,
+                    _ => return Ok(()),
+                };
+                if self.log.place_of(payload).is_none() && !self.is_stored(item)? {
+                    self.places.remove(item)?;
+                }
+            }
+            match page.last() {
+                Some(last) => after = *last,
+                None => return Ok(()),
+            }
+        }
+    }
+}

@@ -1,0 +1,371 @@
+//! Runs a transaction across several groups: executes the steps of its `Coordinator` and feeds the
+//! results back.
+//!
+//! Always true:
+//! * A transaction runs in its own task, so a client that disconnects cannot leave it half done.
+//! * The task continues after the response: it sends the decision to the participants, then drops
+//!   the record. The sweeper of the coordinator's group completes any work that it cannot.
+//!
+//! Elsewhere: how other requests handle its intents (`resolver`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use minikv_base::env::{clock, random, task};
+use minikv_base::ids::{BucketId, GroupId, TxnId};
+use minikv_base::types::{Bucket, KvError, Refusal, Written};
+use minikv_proto::entry as wire;
+use minikv_state::answer::{Answer, Done, TryAgain};
+use minikv_state::entry::Body;
+use minikv_state::intent::{TxnRef, TxnState, txn_name};
+use minikv_storage::log::WriteKind;
+use parking_lot::Mutex;
+
+use super::coordinator::{Coordinator, Event, Outcome, Step};
+use super::participant::Vote;
+use super::resolver::{self, DECISION_TIMEOUT, RECORD_POLL_INTERVAL};
+use crate::group::propose::Ticket;
+use crate::shard::router::Router;
+
+/// A transaction that other ones keep blocking gives up after this many attempts.
+const MAX_ATTEMPTS: u32 = 12;
+/// How often the driver sends the decision to a participant before it leaves that to the sweeper.
+const MAX_FINISH_ATTEMPTS: u32 = 3;
+
+/// One group's part, and the bytes that travel with its entry.
+#[derive(Clone, Default)]
+pub(crate) struct Part {
+    pub part: wire::TxnPart,
+    pub payload: Vec<u8>,
+}
+
+impl Part {
+    /// Whether the part needs disk space. A part that only deletes and checks is accepted on a full
+    /// disk.
+    pub fn kind(&self) -> WriteKind {
+        let puts = |write: &wire::Write| matches!(write.kind, Some(wire::write::Kind::Put(_)));
+        match self.part.writes.iter().any(puts) {
+            true => WriteKind::Ordinary,
+            false => WriteKind::Releasing,
+        }
+    }
+}
+
+/// Each group's part. Planned again for every attempt, because bucket state and epochs may have
+/// changed.
+pub type Parts = BTreeMap<GroupId, Part>;
+
+/// The versions that each group's writes made.
+pub(crate) type AllWritten = BTreeMap<GroupId, Vec<Option<Written>>>;
+
+/// Why a transaction was not committed.
+#[derive(Clone, Debug)]
+pub(crate) enum RunError {
+    /// This group rejected it. The number in a `CheckFailed` is an index into the group's part.
+    Refused(GroupId, Refusal),
+    Kv(KvError),
+}
+
+impl From<KvError> for RunError {
+    fn from(error: KvError) -> RunError {
+        RunError::Kv(error)
+    }
+}
+
+/// Runs a transaction over several groups. `coordinator` need not be one of them.
+pub async fn run<F, P>(
+    router: &Arc<Router>,
+    coordinator: GroupId,
+    plan: P,
+) -> Result<AllWritten, RunError>
+where
+    P: Fn() -> F,
+    F: Future<Output = Result<Parts, KvError>>,
+{
+    let age_ms = clock::wall_ms();
+    for attempt in 0..MAX_ATTEMPTS {
+        let parts = plan().await?;
+        let (outcome, written) = attempt_once(router, coordinator, age_ms, parts).await?;
+        match outcome {
+            Outcome::Committed => return Ok(written),
+            Outcome::Refused(group, refusal) => return Err(RunError::Refused(group, refusal)),
+            Outcome::NoRoom(why) => return Err(KvError::NoRoom(why).into()),
+            Outcome::Unreachable(group) => {
+                return Err(KvError::Unavailable(format!("{group} did not respond")).into());
+            }
+            Outcome::Unknown => {
+                let unknown = "the transaction may or may not have been committed".to_owned();
+                return Err(KvError::Unknown(unknown).into());
+            }
+            Outcome::Retry {
+                blocked_by,
+                facts_behind,
+            } => {
+                // It holds no intents any more, so it may wait.
+                for (group, txn) in blocked_by {
+                    let group = router.groups.get(group)?;
+                    resolver::resolve_after_wait(router, &group, &txn).await?;
+                }
+                for (group, bucket) in facts_behind {
+                    let group = router.groups.get(group)?;
+                    let pushed = router.push_facts(bucket, &group).await;
+                    pushed.map_err(resolver::not_ours)?;
+                }
+                if attempt > 0 {
+                    // Two transactions that keep blocking each other must not retry in lockstep.
+                    clock::sleep(Duration::from_millis(random::below(10 << attempt.min(6)))).await;
+                    router.reload_map().await?;
+                }
+            }
+        }
+    }
+    let busy = "the transaction was repeatedly blocked by other transactions".to_owned();
+    Err(KvError::Unavailable(busy).into())
+}
+
+/// One running attempt.
+struct Run {
+    router: Arc<Router>,
+    txn: TxnRef,
+    parts: Parts,
+    /// The sequence of `pending` in our session. Open until the decision, so that `pending` may be delivered again.
+    ticket: Mutex<Option<Arc<Ticket>>>,
+    written: Mutex<AllWritten>,
+}
+
+type StepsUnderWay = FuturesUnordered<BoxFuture<'static, Option<Event>>>;
+
+async fn attempt_once(
+    router: &Arc<Router>,
+    coordinator: GroupId,
+    age_ms: u64,
+    parts: Parts,
+) -> Result<(Outcome, AllWritten), KvError> {
+    let ticket = router.groups.get(coordinator)?.ticket().await?;
+    let txn = TxnRef {
+        id: TxnId {
+            coordinator,
+            session: ticket.session(),
+            sequence: ticket.number(),
+        },
+        age_ms,
+        participants: parts.keys().copied().collect(),
+    };
+    let run = Arc::new(Run {
+        router: router.clone(),
+        txn,
+        parts,
+        ticket: Mutex::new(Some(Arc::new(ticket))),
+        written: Mutex::default(),
+    });
+    let (answer, answered) = tokio::sync::oneshot::channel();
+    router.background.begin();
+    task::spawn(async move {
+        run.to_the_end(answer).await;
+        run.router.background.end();
+    });
+    answered
+        .await
+        .map_err(|_| KvError::Unknown("the transaction was interrupted".to_owned()))
+}
+
+impl Run {
+    /// Responds as soon as the coordinator has an outcome, and continues until no steps are left.
+    async fn to_the_end(
+        self: &Arc<Self>,
+        answer: tokio::sync::oneshot::Sender<(Outcome, AllWritten)>,
+    ) {
+        let mut answer = Some(answer);
+        let (mut coordinator, first) = Coordinator::begin(self.txn.clone());
+        let mut under_way: StepsUnderWay = first.into_iter().map(|step| self.step(step)).collect();
+        while let Some(event) = under_way.next().await {
+            let Some(event) = event else { continue };
+            let reaction = coordinator.on(event);
+            if let Some(outcome) = reaction.outcome {
+                // Close the sequence: `pending` will not be delivered again.
+                self.ticket.lock().take();
+                let written = std::mem::take(&mut *self.written.lock());
+                if let Some(answer) = answer.take() {
+                    // The client may be gone.
+                    let _ = answer.send((outcome, written));
+                }
+            }
+            under_way.extend(reaction.steps.into_iter().map(|step| self.step(step)));
+        }
+    }
+
+    fn step(self: &Arc<Self>, step: Step) -> BoxFuture<'static, Option<Event>> {
+        let run = self.clone();
+        Box::pin(async move {
+            match step {
+                Step::Begin => Some(run.begin().await),
+                Step::Prepare(group) => Some(run.prepare(group).await),
+                Step::Resolve(group, other) => {
+                    let resolved = match run.router.groups.get(group) {
+                        Ok(member) => resolver::resolve_now(&run.router, &member, &other.0).await,
+                        Err(error) => Err(error),
+                    };
+                    Some(Event::Resolved(group, resolved.is_ok()))
+                }
+                Step::Commit => Some(Event::Decided(run.commit().await)),
+                Step::Abort => {
+                    let state = resolver::abort(&run.router, &run.txn).await.ok();
+                    Some(Event::Decided(state))
+                }
+                Step::Finish(group, committed) => run.finish(group, committed).await,
+                Step::Drop => {
+                    if let Err(error) = resolver::drop_record(&run.router, &run.txn).await {
+                        tracing::debug!(txn = %run.txn.id, %error, "could not drop the transaction record; leaving it to the sweeper");
+                    }
+                    None
+                }
+            }
+        })
+    }
+
+    /// If the group's quota share was too small, obtains more for the next attempt. If the quota is
+    /// exhausted, the rejection is final.
+    async fn with_room(
+        &self,
+        group: GroupId,
+        answer: Result<Answer, KvError>,
+    ) -> Result<Answer, KvError> {
+        let Ok(Answer::TryAgain(TryAgain::NeedsAllowance(account, needs))) = answer else {
+            return answer;
+        };
+        match self.router.make_room(account, group, needs).await {
+            Err(KvError::Refused(refusal)) => Ok(Answer::Refused(refusal)),
+            Ok(()) | Err(_) => answer,
+        }
+    }
+
+    fn voted(&self, group: GroupId, answer: Result<Answer, KvError>) -> Event {
+        let vote = match answer {
+            Ok(answer) => {
+                let (vote, written) = Vote::of(answer);
+                if vote == Vote::Yes && !written.is_empty() {
+                    self.written.lock().insert(group, written);
+                }
+                vote
+            }
+            // Nothing was proposed: the part is larger than an entry, or the disk too full.
+            Err(KvError::Refused(refusal)) => Vote::No(refusal),
+            Err(KvError::NoRoom(why)) => Vote::NoRoom(why),
+            Err(error) => {
+                tracing::debug!(txn = %self.txn.id, %group, %error, "participant did not vote");
+                Vote::Unknown
+            }
+        };
+        Event::Voted(group, vote)
+    }
+
+    async fn begin(&self) -> Event {
+        let group = self.txn.id.coordinator;
+        let own = self.parts.get(&group).cloned();
+        let kind = own.as_ref().map_or(WriteKind::Releasing, Part::kind);
+        let payload = own
+            .as_ref()
+            .map(|part| part.payload.clone())
+            .unwrap_or_default();
+        let body = Body::Pending(wire::Pending {
+            txn: Some(self.txn.to_row()),
+            deadline_ms: clock::wall_ms() + DECISION_TIMEOUT.as_millis() as u64,
+            own: own.map(|own| own.part),
+        });
+        let ticket = self.ticket.lock().clone();
+        let answer = match (self.router.groups.get(group), ticket) {
+            (Ok(member), Some(ticket)) => {
+                member
+                    .propose_with_ticket(&ticket, body, &payload, kind)
+                    .await
+            }
+            (Err(error), _) => Err(error),
+            (_, None) => Err(KvError::Unknown(
+                "the transaction had already ended".to_owned(),
+            )),
+        };
+        self.voted(group, self.with_room(group, answer).await)
+    }
+
+    async fn prepare(&self, group: GroupId) -> Event {
+        let part = self.parts.get(&group).cloned().unwrap_or_default();
+        let kind = part.kind();
+        let body = Body::Prepare(wire::Prepare {
+            txn: Some(self.txn.to_row()),
+            part: Some(part.part),
+        });
+        let answer = match self.router.groups.get(group) {
+            Ok(member) => member.propose(body, &part.payload, kind).await,
+            Err(error) => Err(error),
+        };
+        self.voted(group, self.with_room(group, answer).await)
+    }
+
+    /// `None` means that it may have been committed. Any request that encounters the intents finds
+    /// out.
+    async fn commit(&self) -> Option<TxnState> {
+        let body = Body::Commit(wire::Commit {
+            txn: Some(txn_name(self.txn.id)),
+        });
+        let coordinator = self.router.groups.get(self.txn.id.coordinator).ok()?;
+        match coordinator.propose(body, &[], WriteKind::Releasing).await {
+            Ok(Answer::Done(Done::Txn(state))) => Some(state),
+            Ok(Answer::Refused(Refusal::Aborted)) => Some(TxnState::Aborted),
+            other => {
+                tracing::warn!(txn = %self.txn.id, ?other, "the outcome of a commit is unknown");
+                None
+            }
+        }
+    }
+
+    async fn finish(&self, group: GroupId, committed: bool) -> Option<Event> {
+        minikv_base::planted!("participant-not-told" => return Some(Event::Finished(group)));
+        for _ in 0..MAX_FINISH_ATTEMPTS {
+            match resolver::send_decision(&self.router, group, &self.txn, committed).await {
+                Ok(()) => return Some(Event::Finished(group)),
+                Err(error) => {
+                    tracing::debug!(txn = %self.txn.id, %group, %error, "could not send the decision to a participant");
+                    clock::sleep(RECORD_POLL_INTERVAL).await;
+                }
+            }
+        }
+        minikv_base::planted!(
+            "record-dropped-unconfirmed",
+            Some(Event::Finished(group)),
+            None
+        )
+    }
+}
+
+/// Atomically deletes a bucket that has no versions: its name in group 0 and its state in every
+/// data group. Its open uploads end with it (`leader::sweep`).
+pub async fn delete_bucket(
+    router: &Arc<Router>,
+    name: &str,
+    is_meant: impl Fn(&Bucket) -> bool,
+) -> Result<(), KvError> {
+    let close = |id: BucketId| Part {
+        part: wire::TxnPart {
+            close_bucket: id.0,
+            close_with_uploads: true,
+            ..wire::TxnPart::default()
+        },
+        payload: Vec::new(),
+    };
+    let deleted = run(router, GroupId::DIRECTORY, || async {
+        let bucket = router.bucket(name).await?;
+        let bucket = bucket.filter(&is_meant).ok_or(Refusal::NoSuchBucket)?;
+        // Include data groups that have no replica on this node.
+        let groups = router.map().groups().chain([GroupId::DIRECTORY]);
+        Ok(groups.map(|group| (group, close(bucket.id))).collect())
+    });
+    match deleted.await {
+        Ok(_) => Ok(()),
+        Err(RunError::Refused(_, refusal)) => Err(refusal.into()),
+        Err(RunError::Kv(error)) => Err(error),
+    }
+}

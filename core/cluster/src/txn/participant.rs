@@ -1,0 +1,43 @@
+//! Interprets a group's response to its part of a transaction.
+
+use minikv_base::ids::BucketId;
+use minikv_base::types::{Refusal, Written};
+use minikv_state::answer::{Answer, Done, TryAgain};
+use minikv_state::intent::TxnRef;
+
+/// A group's response to `pending` or `prepare`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Vote {
+    /// The intents are written, and remain until the decision.
+    Yes,
+    /// Rejected permanently; no intent was written.
+    No(Refusal),
+    /// Blocked by another transaction; no intent was written.
+    Blocked(TxnRef),
+    /// The group's state for this bucket is missing or outdated; no intent was written.
+    FactsBehind(BucketId),
+    /// Planned with an outdated epoch, map or placement; no intent was written.
+    Replan,
+    /// Nothing was proposed, because the disk is too full for the part's writes.
+    NoRoom(String),
+    /// No response, or an inconclusive one; intents may have been written.
+    Unknown,
+}
+
+impl Vote {
+    /// Extracts the vote from a response, along with the versions that the part will write.
+    pub fn of(answer: Answer) -> (Vote, Vec<Option<Written>>) {
+        match answer {
+            Answer::Done(Done::Transacted(written)) => (Vote::Yes, written),
+            Answer::Done(_) => (Vote::Yes, Vec::new()),
+            Answer::Refused(refusal) => (Vote::No(refusal), Vec::new()),
+            Answer::TryAgain(TryAgain::Blocked(txn)) => (Vote::Blocked(txn), Vec::new()),
+            Answer::TryAgain(TryAgain::FactsBehind(bucket)) => {
+                (Vote::FactsBehind(bucket), Vec::new())
+            }
+            // An earlier delivery may have been applied.
+            Answer::TryAgain(TryAgain::SessionGone) => (Vote::Unknown, Vec::new()),
+            Answer::TryAgain(_) => (Vote::Replan, Vec::new()),
+        }
+    }
+}

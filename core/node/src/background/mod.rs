@@ -1,0 +1,106 @@
+//! Background work: merges, checkpoints, sweeps, compaction, scrubbing, and repair from mirror
+//! copies.
+//!
+//! Always true:
+//! * an idle node writes nothing: every round checks first and acts only on its findings;
+//! * while the disk is low on space, the jobs that can free space run every two seconds.
+//!
+//! Elsewhere: intervals, backoff and the reporting of errors (`jobs`).
+
+mod compaction;
+mod file_check;
+mod scrub_pace;
+mod scrubber;
+mod segment_repair;
+mod twin_repair;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) use compaction::{Compaction, Goal};
+pub(super) use file_check::FileChecks;
+use minikv_base::env::task;
+use minikv_base::jobs::{Progress, Schedule};
+use minikv_base::types::KvError;
+use minikv_cluster::leader::sweep;
+pub use scrubber::ScrubCounts;
+pub(super) use scrubber::{Damaged, Scrubber};
+
+use super::cluster::upgrade;
+use super::running::Node;
+
+const FORGET_INTERVAL: Duration = Duration::from_secs(1);
+const TWIN_REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Starts all background work. It stops with the node.
+pub(super) fn start(node: &Arc<Node>) {
+    node.start_cluster_tasks();
+    for group in node.router.groups.all() {
+        node.host.start_tasks(&group);
+    }
+    let (checkpoints, jobs) = (node.checkpoints.clone(), node.router.jobs.clone());
+    let merging = node.merger.clone().run_as_job(jobs.clone());
+    node.keep(task::spawn_thread("merger", merging));
+    node.keep(task::spawn(async move { checkpoints.run(jobs).await }));
+    let job = node.router.jobs.register("scrub");
+    node.keep(task::spawn(scrubber::run(Arc::downgrade(node), job)));
+    let job = node.router.jobs.register("cluster-version");
+    node.keep(task::spawn(upgrade::run(Arc::downgrade(&node.host), job)));
+    let job = node.router.jobs.register("file-check");
+    node.keep(task::spawn(file_check::run(Arc::downgrade(node), job)));
+
+    let limits = &node.options.limits;
+    let schedule = Schedule::every(segment_repair::INTERVAL);
+    spawn(node, "segment-repair", schedule, |node| async move {
+        node.repair_lost_segments().await.map(|()| Progress::Idle)
+    });
+    let schedule = Schedule::every(FORGET_INTERVAL);
+    spawn(node, "forget-locations", schedule, |node| async move {
+        node.forget_due().map(|()| Progress::Idle)
+    });
+    let schedule = Schedule::every(TWIN_REPAIR_INTERVAL);
+    spawn(node, "mirror-repair", schedule, |node| async move {
+        node.repair_from_twins().await.map(|()| Progress::Idle)
+    });
+    let schedule = freeing_space(node, limits.sweep_every);
+    spawn(node, "sweep", schedule, |node| async move {
+        sweep::round(&node.router, &node.sweep_limits()).await
+    });
+    if let Some(walker) = &node.walker {
+        let schedule = freeing_space(node, walker.interval());
+        spawn(node, "lifecycle", schedule, |node| async move {
+            node.expire_now().await.map(|()| Progress::Idle)
+        });
+    }
+    let schedule = freeing_space(node, limits.compact_every);
+    spawn(node, "compaction", schedule, |node| async move {
+        node.compact().await.map(|_| Progress::Idle)
+    });
+}
+
+/// The schedule of a job that may free disk space.
+fn freeing_space(node: &Arc<Node>, interval: Duration) -> Schedule {
+    let log = Arc::downgrade(&node.log);
+    let is_short = move || {
+        log.upgrade()
+            .is_some_and(|log| !log.room().above_soft_mark())
+    };
+    Schedule::every(interval).urgent_while(is_short)
+}
+
+fn spawn<F>(node: &Arc<Node>, name: &'static str, schedule: Schedule, step: fn(Arc<Node>) -> F)
+where
+    F: Future<Output = Result<Progress, KvError>> + Send + 'static,
+{
+    // Weak, because the node owns its jobs.
+    let weak = Arc::downgrade(node);
+    node.router.jobs.spawn(name, schedule, move || {
+        let node = weak.upgrade();
+        async move {
+            match node {
+                Some(node) => Ok(step(node).await?),
+                None => Ok(Progress::Idle),
+            }
+        }
+    });
+}

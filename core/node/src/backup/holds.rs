@@ -1,0 +1,277 @@
+//! State that this node holds for backups: the rows of groups at one point in time, and the
+//! locations of their data at that time.
+//!
+//! Always true:
+//! * none of it is stored on disk or in a group's state. A crash ends the backup and leaves nothing
+//!   behind;
+//! * no segment is deleted while anything is held (`background::compaction`), so data that is
+//!   dropped in the meantime stays readable;
+//! * whichever process dies, commands wait at most `MAX_PAUSE`, and an idle backup ends after
+//!   `HOLD_FOR`.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{join_all, try_join_all};
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::task;
+use minikv_base::types::KvError;
+use minikv_cluster::chunk::fetch::{self, NotFetched};
+use minikv_cluster::group::Group;
+use minikv_cluster::group::checkpoint::Pause;
+use minikv_cluster::replica::Mark;
+use minikv_cluster::store::ReadItemError;
+use minikv_proto::backup::{self as wire, Answer, GroupAt, ask::What};
+use minikv_state::entry::crc64;
+use minikv_storage::engine::place_key::PlaceKey;
+use minikv_storage::engine::places::PlacesView;
+use minikv_storage::engine::{EngineError, View, unreadable};
+use minikv_storage::log::Item;
+use parking_lot::Mutex;
+
+use crate::cluster::hosting::GroupHost;
+
+/// Shorter than the time that a command waits for its leader.
+pub(super) const MAX_PAUSE: Duration = Duration::from_secs(3);
+pub(super) const HOLD_FOR: Duration = Duration::from_secs(300);
+/// Timeout for a replica to show that it is up to date.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Beyond this many backups, the least recently used one is ended.
+const MAX_HELD: usize = 4;
+/// A response ends with the row or item that reaches this length.
+const ANSWER_BYTES: usize = 1 << 20;
+
+/// Keyed by backup ID.
+#[derive(Default)]
+pub(crate) struct Holds(Mutex<BTreeMap<u64, Hold>>);
+
+struct Hold {
+    round: u32,
+    held: Option<Arc<Held>>,
+    pause: Option<Pause>,
+    last_asked: Instant,
+}
+
+struct Held {
+    groups: Vec<(GroupAt, Box<dyn View>)>,
+    places: PlacesView,
+}
+
+impl Held {
+    fn marks(&self) -> impl Iterator<Item = &GroupAt> {
+        self.groups.iter().map(|(at, _)| at)
+    }
+}
+
+impl Holds {
+    pub(crate) fn any(&self) -> bool {
+        self.0.lock().values().any(|hold| hold.held.is_some())
+    }
+
+    pub(crate) fn end_all(&self) {
+        self.0.lock().clear();
+    }
+
+    /// Pauses commands, unless this backup has already done so.
+    fn begin(self: &Arc<Self>, id: u64, pause: Pause) {
+        let mut holds = self.0.lock();
+        if holds.contains_key(&id) {
+            return;
+        }
+        let oldest = holds.iter().min_by_key(|(_, hold)| hold.last_asked);
+        if let Some((&oldest, _)) = oldest.filter(|_| holds.len() >= MAX_HELD) {
+            holds.remove(&oldest);
+        }
+        let hold = Hold {
+            round: 0,
+            held: None,
+            pause: Some(pause),
+            last_asked: clock::now(),
+        };
+        holds.insert(id, hold);
+        task::spawn(end_in_time(Arc::downgrade(self), id));
+    }
+
+    fn keep(&self, id: u64) -> Option<Arc<Held>> {
+        let mut holds = self.0.lock();
+        let hold = holds.get_mut(&id)?;
+        hold.pause = None;
+        hold.last_asked = clock::now();
+        hold.held.clone()
+    }
+
+    /// Ends the pause, and the backup too if it has expired. `None`: the backup has ended.
+    fn time_left(&self, id: u64) -> Option<Duration> {
+        let mut holds = self.0.lock();
+        let hold = holds.get_mut(&id)?;
+        hold.pause = None;
+        let left = HOLD_FOR.saturating_sub(hold.last_asked.elapsed());
+        if left.is_zero() {
+            holds.remove(&id);
+            return None;
+        }
+        Some(left)
+    }
+}
+
+async fn end_in_time(holds: Weak<Holds>, id: u64) {
+    let mut left = Some(MAX_PAUSE);
+    while let Some(time) = left {
+        clock::sleep(time).await;
+        left = holds.upgrade().and_then(|holds| holds.time_left(id));
+    }
+}
+
+fn ended(host: &GroupHost) -> KvError {
+    KvError::Unavailable(format!(
+        "node {} does not hold this backup any more: the node restarted, its disk is full, or the backup was idle for five minutes",
+        host.identity.node.0
+    ))
+}
+
+/// Handles a request from the node that coordinates a backup, which may be this one.
+pub(crate) async fn answer(host: &GroupHost, asked: wire::Ask) -> Result<Answer, KvError> {
+    let mut answer = Answer::default();
+    match asked.what {
+        Some(What::Survey(_)) => answer.groups = survey(host).await,
+        Some(What::Hold(wanted)) => answer.groups = hold(host, asked.id, wanted).await?,
+        Some(What::Keep(_)) => _ = host.holds.keep(asked.id),
+        Some(What::Release(_)) => _ = host.holds.0.lock().remove(&asked.id),
+        Some(What::Read(read)) => {
+            let held = host.holds.keep(asked.id).ok_or_else(|| ended(host))?;
+            if read.items.is_empty() {
+                return task::blocking(move || rows(&held, &read)).await;
+            }
+            answer.items = items(host, &held, read.items).await?;
+            // If the backup ended in the meantime, missing items may have been removed by
+            // compaction.
+            host.holds.keep(asked.id).ok_or_else(|| ended(host))?;
+        }
+        None => return Err(KvError::Unavailable("not known here".to_owned())),
+    }
+    Ok(answer)
+}
+
+async fn survey(host: &GroupHost) -> Vec<GroupAt> {
+    let members = host.router.groups.all();
+    let members = members.filter(|group| group.floor() == 0 && !group.has_unreadable_rows());
+    let found = members.map(|group| async move {
+        let read = clock::timeout(SURVEY_TIMEOUT, now(&group)).await;
+        Some(read.ok()?.ok()?.0)
+    });
+    join_all(found).await.into_iter().flatten().collect()
+}
+
+/// A view that includes everything acknowledged before this call, and its log position.
+async fn now(group: &Group) -> Result<(GroupAt, Box<dyn View>), KvError> {
+    group.read().await?;
+    let engine = &group.replica.engine;
+    loop {
+        let (applied, view, digest) = (engine.applied(), engine.view(), engine.digest());
+        // The mark only moves forward. If it is the same before and after, view and digest belong to it.
+        if engine.applied() != applied {
+            continue;
+        }
+        let mark = Mark::decode(applied.as_ref()).ok().and_then(|mark| mark.at);
+        let mark = mark.ok_or_else(|| KvError::Unavailable(format!("{} is empty", group.id)))?;
+        let at = GroupAt {
+            group: u32::from(group.id.0),
+            node: group.replica.node.0,
+            term: mark.term,
+            index: mark.index,
+            digest: Bytes::copy_from_slice(&digest.to_le_bytes()),
+        };
+        return Ok((at, view));
+    }
+}
+
+async fn hold(host: &GroupHost, id: u64, wanted: wire::Hold) -> Result<Vec<GroupAt>, KvError> {
+    host.holds.begin(id, host.pressure.pause());
+    let members = host.router.groups.all();
+    let members = members.filter(|group| wanted.groups.contains(&u32::from(group.id.0)));
+    let groups = try_join_all(members.map(|group| async move { now(&group).await })).await?;
+    // Locations are captured under this lock, so compaction either sees the hold or has already
+    // emptied its segment.
+    let mut holds = host.holds.0.lock();
+    let hold = holds.get_mut(&id).ok_or_else(|| ended(host))?;
+    let is_same = |held: &Arc<Held>| held.marks().eq(groups.iter().map(|(at, _)| at));
+    if wanted.round > hold.round && !hold.held.as_ref().is_some_and(is_same) {
+        hold.held = (!groups.is_empty()).then(|| {
+            let places = host.storage.store.places.view();
+            Arc::new(Held { groups, places })
+        });
+    }
+    hold.round = hold.round.max(wanted.round);
+    let marks = hold.held.iter().flat_map(|held| held.marks());
+    Ok(marks.cloned().collect())
+}
+
+fn rows(held: &Held, read: &wire::Read) -> Result<Answer, KvError> {
+    let found = held.groups.iter().find(|(at, _)| at.group == read.group);
+    let not_held = || {
+        KvError::Unavailable(format!(
+            "group {} is not held for this backup on this node",
+            read.group
+        ))
+    };
+    let (_, view) = found.ok_or_else(not_held)?;
+    let (mut answer, mut bytes) = (Answer::default(), 0);
+    for found in view.scan(&read.from, &read.to) {
+        if bytes >= ANSWER_BYTES {
+            answer.more_rows = true;
+            break;
+        }
+        let (key, row) = found.map_err(unreadable)?;
+        bytes += key.len() + row.len();
+        answer.rows.push(wire::Row { key, row });
+    }
+    Ok(answer)
+}
+
+async fn items(
+    host: &GroupHost,
+    held: &Held,
+    names: Vec<Bytes>,
+) -> Result<Vec<wire::Item>, KvError> {
+    let (mut items, mut len) = (Vec::new(), 0);
+    for name in names {
+        let bytes = item(host, held, item_named(&name).map_err(unreadable)?).await?;
+        len += name.len() + bytes.as_ref().map_or(0, Bytes::len);
+        let crc64 = bytes.as_deref().map_or(0, crc64);
+        items.push(wire::Item { name, bytes, crc64 });
+        if len >= ANSWER_BYTES {
+            break;
+        }
+    }
+    Ok(items)
+}
+
+pub(super) fn item_named(name: &[u8]) -> Result<Item, EngineError> {
+    PlaceKey::read(name)?.item()
+}
+
+/// Reads an item from its location at backup time, falling back to its current location and then to
+/// another replica. `None`: no copy is intact.
+async fn item(host: &GroupHost, held: &Held, item: Item) -> Result<Option<Bytes>, KvError> {
+    let store = &host.storage.store;
+    if let Ok(Some(place)) = held.places.get(&item)
+        && let Ok(bytes) = store.log.read(place, &item).await
+    {
+        return Ok(Some(bytes));
+    }
+    match store.read_item(item).await {
+        Ok(bytes) => return Ok(Some(bytes)),
+        Err(ReadItemError::Absent(_) | ReadItemError::Other(KvError::Damaged(_))) => {}
+        Err(ReadItemError::Other(error)) => return Err(error),
+    }
+    let group = host.router.groups.get(item.group())?;
+    match fetch::item(&group, item).await {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(NotFetched::NobodyHasThem) => Ok(None),
+        Err(NotFetched::NotAnswered) => Err(KvError::Unavailable(format!(
+            "{item} is not on this node, and a node that may have it is not responding"
+        ))),
+    }
+}

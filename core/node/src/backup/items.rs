@@ -1,0 +1,51 @@
+//! Which rows a backup contains, and which data they need. Pure.
+
+use bytes::Bytes;
+use minikv_base::ids::GroupId;
+use minikv_base::types::content::Content;
+use minikv_cluster::shard::map::ShardMap;
+use minikv_cluster::store::items_of;
+use minikv_proto::backup::Row;
+use minikv_state::{keys, read};
+use minikv_storage::engine::EngineError;
+use minikv_storage::engine::place_key::PlaceKey;
+use minikv_storage::log::Item;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// A payload or frame that a row references.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Needed {
+    pub name: Bytes,
+    /// Name and stamp together always identify the same data. The name alone does not, because a
+    /// data directory restored from a copy reuses names.
+    pub stamp: u64,
+}
+
+/// The spaces in which a group has rows. A space is the first two bytes of a key.
+pub fn spaces_of(group: GroupId, data_groups: u16) -> Vec<u16> {
+    let map = ShardMap::initial(data_groups);
+    let vshards = map.of_group(group).map(|vshard| u16::from(vshard.0));
+    let directory = (group == GroupId::DIRECTORY).then_some(keys::DIRECTORY_SPACE);
+    vshards
+        .chain([keys::GROUP_SPACE])
+        .chain(directory)
+        .collect()
+}
+
+/// Excludes data in open stages and on the free list, which is never read after a restore.
+pub fn needed_by(row: &Row) -> Result<Vec<Needed>, EngineError> {
+    let mut needed = Vec::new();
+    for stored in read::contents_of_row(&row.key, row.row.clone())? {
+        let stamp = xxh3_64_with_seed(stored.etag.as_bytes(), stored.modified_ms);
+        let of = |item: Item| Needed {
+            name: Bytes::copy_from_slice(PlaceKey::of(&item).bytes()),
+            stamp,
+        };
+        match &stored.content {
+            Content::Inline { payload, .. } => needed.push(of(Item::Payload(*payload))),
+            Content::Chunks(run) => needed.extend(items_of(run).map(of)),
+            Content::Empty | Content::Upload { .. } => {}
+        }
+    }
+    Ok(needed)
+}

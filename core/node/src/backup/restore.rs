@@ -1,0 +1,342 @@
+//! Builds a new data directory from a backup's rows and data. The result is always a single node of
+//! a new cluster.
+//!
+//! ```text
+//!   lock ─ marker ─ rows and bytes, in any order ─ digests compared ─ checkpoints ─ logs start after them ─ identity ─ marker removed
+//! ```
+//! Always true:
+//! * only an empty directory, or one with an interrupted restore, is filled;
+//! * no server starts while the marker exists, and everything is durable before it is removed;
+//! * each group has exactly the backup's rows: their digest matches the group's original digest.
+//!
+//! Elsewhere: which rows change (`state::restored`). All calls may block on a real disk.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minikv_base::env::disk::{DirLock, Disk, Open};
+use minikv_base::env::{Env, task};
+use minikv_base::ids::GroupId;
+use minikv_cluster::group::Group;
+use minikv_cluster::group::checkpoint::Pressure;
+use minikv_cluster::raft::types::{mark_of_single_voter, vote_in_unused_term};
+use minikv_proto::backup::{GroupAt, Row};
+use minikv_state::restored::NewCluster;
+use minikv_storage::engine::digest::row_hash;
+use minikv_storage::engine::{Batch, EngineError};
+use minikv_storage::log::{Frame, Item, LogError, LogId};
+
+use super::holds::item_named;
+use crate::boot::identity::{self, Identity};
+use crate::boot::number;
+use crate::cluster::group_data::remove_all;
+use crate::footprint::{Footprint, LOCK};
+use crate::recover::written;
+use crate::start::{lock, make_directory, make_inner_directories};
+use crate::storage::{Storage, check_room_for_new};
+use crate::{ClusterVersion, NodeOptions, StartError};
+
+/// Marks the directory as incomplete. The next restore deletes everything next to it, so no other
+/// program may use this name.
+pub(crate) const MARKER: &str = "minikv-restore.unfinished";
+
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    #[error("{0} is not empty; restore into an empty directory")]
+    NotEmpty(PathBuf),
+    #[error("the backup has cluster version {0}; restore it with a newer minikv")]
+    Newer(ClusterVersion),
+    #[error("the disk of {dir} is too small: {needed_mib} MiB more are needed")]
+    NoRoom { dir: PathBuf, needed_mib: u64 },
+    #[error("the backup's rows for group {0} are incomplete or do not match the original")]
+    OtherRows(u32),
+    #[error(transparent)]
+    Start(#[from] StartError),
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error("could not write the data directory: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// A data directory that is being filled. It ends with `finish` or `abandon`.
+pub struct Restore {
+    claim: Claim,
+    identity: Identity,
+    version: ClusterVersion,
+    storage: Storage,
+    /// Keeps the number of SSTables low, as on a running node.
+    merging: Option<task::JoinHandle<()>>,
+    groups: Vec<Filled>,
+}
+
+struct Filled {
+    group: Arc<Group>,
+    at: GroupAt,
+    /// The digest of the rows so far, as stored in the backup.
+    digest: u128,
+}
+
+/// A locked directory whose contents all belong to this restore.
+struct Claim {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    footprint: Footprint,
+    lock: Box<dyn DirLock>,
+}
+
+impl Claim {
+    async fn take(disk: Arc<dyn Disk>, dir: &Path) -> Result<Claim, RestoreError> {
+        let footprint = Footprint::before(&*disk, dir);
+        make_directory(&*disk, dir).await?;
+        let lock = lock(&*disk, dir)?;
+        let marker = dir.join(MARKER);
+        if disk.open(&marker, Open::Read).is_err() {
+            if !files_in(&*disk, dir)?.is_empty() {
+                footprint.remove(&*disk, Some(lock)).await;
+                return Err(RestoreError::NotEmpty(dir.to_owned()));
+            }
+            disk.open(&marker, Open::CreateNew)?.sync_data().await?;
+        }
+        let dir = dir.to_owned();
+        let claim = Claim {
+            disk,
+            dir,
+            footprint,
+            lock,
+        };
+        claim.clear().await?;
+        Ok(claim)
+    }
+
+    async fn clear(&self) -> io::Result<()> {
+        for (path, is_dir) in files_in(&*self.disk, &self.dir)? {
+            match is_dir {
+                true => remove_all(&*self.disk, &path)?,
+                false => self.disk.remove(&path)?,
+            }
+        }
+        self.disk.sync_dir(&self.dir).await
+    }
+
+    async fn give_back(self) {
+        let cleared = self.clear().await;
+        if let Err(error) = cleared.and_then(|()| self.disk.remove(&self.dir.join(MARKER))) {
+            tracing::warn!(%error, "the restore left files in {}", self.dir.display());
+        }
+        self.footprint.remove(&*self.disk, Some(self.lock)).await;
+    }
+}
+
+/// The entries in `dir`, each with whether it is a directory.
+fn files_in(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
+    let stays = [LOCK, MARKER, "lost+found"];
+    let all = disk.list(dir)?.into_iter();
+    let files = all.filter(|entry| !stays.iter().any(|name| entry.path.ends_with(name)));
+    Ok(files.map(|entry| (entry.path, entry.is_dir)).collect())
+}
+
+impl Restore {
+    /// `groups`: all of them, ascending.
+    pub async fn begin(
+        env: Env,
+        options: NodeOptions,
+        version: ClusterVersion,
+        groups: Vec<GroupAt>,
+    ) -> Result<Restore, RestoreError> {
+        if version > options.newest_version {
+            return Err(RestoreError::Newer(version));
+        }
+        let in_order = (0..=256).zip(&groups).take_while(|(n, at)| at.group == *n);
+        let count = in_order.count();
+        if count < groups.len().max(2) {
+            return Err(RestoreError::OtherRows(count as u32));
+        }
+        let claim = Claim::take(env.disk.clone(), &options.data_dir).await?;
+        let storage = match open_storage(&env, &options).await {
+            Ok(storage) => storage,
+            Err(error) => {
+                claim.give_back().await;
+                return Err(error);
+            }
+        };
+        let mut restore = Restore {
+            claim,
+            identity: identity::draw(count as u16 - 1, None, &[]),
+            version,
+            merging: Some(task::spawn_thread("merge", storage.merger.clone().run())),
+            storage,
+            groups: Vec::new(),
+        };
+        if let Err(error) = restore.open_groups(groups, &options).await {
+            restore.abandon().await;
+            return Err(error);
+        }
+        Ok(restore)
+    }
+
+    async fn open_groups(
+        &mut self,
+        groups: Vec<GroupAt>,
+        options: &NodeOptions,
+    ) -> Result<(), RestoreError> {
+        let (storage, grown) = (&self.storage, Arc::default());
+        let pressure = Arc::new(Pressure::new(storage.budget.clone()));
+        for (id, at) in (0..).map(GroupId).zip(groups) {
+            let group = storage.open_group(id, &self.identity, options, &grown, &pressure, None);
+            let (group, digest) = (group.await?, 0);
+            self.groups.push(Filled { group, at, digest });
+        }
+        Ok(())
+    }
+
+    /// Fails unless `bytes` fit and leave the free space that a server needs.
+    pub fn check_room(&self, bytes: u64) -> Result<(), RestoreError> {
+        let room = self.storage.log.measure_room()?;
+        match (room.soft_mark + bytes).saturating_sub(room.free) {
+            0 => Ok(()),
+            needed => Err(RestoreError::NoRoom {
+                dir: self.claim.dir.clone(),
+                needed_mib: needed.div_ceil(1 << 20),
+            }),
+        }
+    }
+
+    pub async fn add_rows(&mut self, group: u32, rows: Vec<Row>) -> Result<(), RestoreError> {
+        let cluster = self.new_cluster();
+        let filled = self.groups.get_mut(group as usize);
+        let filled = filled.ok_or(RestoreError::OtherRows(group))?;
+        let mut batch = Batch::default();
+        for Row { key, row } in rows {
+            filled.digest = filled.digest.wrapping_add(row_hash(&key, &row));
+            if let Some(row) = cluster.row(&key, row)? {
+                batch.changes.push((key, Some(row)));
+            }
+        }
+        filled.group.replica.engine.write(batch)?;
+        self.checkpoint_if_due().await
+    }
+
+    /// Adds items as (name, data) pairs. Skips items that are already present, because several rows
+    /// may reference the same one.
+    pub async fn add_items(&mut self, items: Vec<(Bytes, Bytes)>) -> Result<(), RestoreError> {
+        let (log, places) = (&self.storage.log, &self.storage.store.places);
+        let mut new = BTreeMap::new();
+        for (name, bytes) in items {
+            let item = item_named(&name)?;
+            if places.get(&item)?.is_none() {
+                new.insert(name, (item, bytes));
+            }
+        }
+        self.check_room(new.values().map(|(_, bytes)| bytes.len() as u64).sum())?;
+        let writes = new.into_values().map(|(item, bytes)| async move {
+            let written = match item {
+                Item::Payload(id) => log.append_payloads(vec![(id, bytes)]).await?,
+                Item::Frame { chunk, frame } => {
+                    let frame = Frame {
+                        chunk,
+                        frame,
+                        bytes,
+                    };
+                    log.append_frames(vec![frame]).await?
+                }
+            };
+            let place = written.places.first().ok_or(LogError::Closed)?;
+            places.insert(&item, *place)?;
+            Ok::<_, RestoreError>(())
+        });
+        // Run concurrently, so that they share fsyncs.
+        futures::future::try_join_all(writes).await?;
+        self.checkpoint_if_due().await
+    }
+
+    async fn checkpoint_if_due(&self) -> Result<(), RestoreError> {
+        match self.storage.budget.is_over() {
+            true => self.checkpoint().await,
+            false => Ok(()),
+        }
+    }
+
+    async fn checkpoint(&self) -> Result<(), RestoreError> {
+        self.storage.store.checkpoint_places().await?;
+        for filled in &self.groups {
+            filled.group.replica.engine.checkpoint(None).await?;
+        }
+        Ok(())
+    }
+
+    fn new_cluster(&self) -> NewCluster {
+        NewCluster {
+            id: self.identity.cluster,
+            node: self.identity.node,
+            now_ms: self.identity.created_ms,
+        }
+    }
+
+    /// Makes the directory a store. After an error it is empty again.
+    pub async fn finish(mut self) -> Result<(), RestoreError> {
+        if let Err(error) = self.make_durable().await {
+            self.abandon().await;
+            return Err(error);
+        }
+        let Claim { disk, dir, .. } = &self.claim;
+        disk.remove(&dir.join(MARKER))?;
+        Ok(disk.sync_dir(dir).await?)
+    }
+
+    async fn make_durable(&mut self) -> Result<(), RestoreError> {
+        let (log, node) = (&self.storage.log, self.identity.node);
+        for Filled { group, at, digest } in &self.groups {
+            if at.digest[..] != digest.to_le_bytes() {
+                return Err(RestoreError::OtherRows(at.group));
+            }
+            let last = LogId {
+                term: at.term,
+                node: 0,
+                index: at.index,
+            };
+            group.replica.engine.write(Batch {
+                changes: self.new_cluster().own_rows(group.id),
+                applied: mark_of_single_voter(last, node)?.encode(),
+                digest_delta: None,
+            })?;
+            let vote = vote_in_unused_term(None, Some(last), node)?;
+            written(|ack| log.save_vote(group.id, vote, ack)).await?;
+            written(|ack| log.purge(group.id, last, ack)).await?;
+        }
+        self.checkpoint().await?;
+        self.stop_merging().await;
+        self.storage.log.close().await?;
+        let Claim { disk, dir, .. } = &self.claim;
+        number::raise(&**disk, dir, true).await?;
+        Ok(identity::write(&**disk, dir, &self.identity, self.version).await?)
+    }
+
+    async fn stop_merging(&mut self) {
+        self.storage.merger.close();
+        if let Some(merging) = self.merging.take()
+            && let Err(error) = merging.await
+        {
+            tracing::warn!(%error, "merging failed; the server will do it after it starts");
+        }
+    }
+
+    /// Removes everything that was written.
+    pub async fn abandon(mut self) {
+        self.stop_merging().await;
+        if let Err(error) = self.storage.log.close().await {
+            tracing::debug!(%error, "the log of the abandoned restore did not close cleanly");
+        }
+        self.claim.give_back().await;
+    }
+}
+
+async fn open_storage(env: &Env, options: &NodeOptions) -> Result<Storage, RestoreError> {
+    check_room_for_new(&*env.disk, options)?;
+    make_inner_directories(&*env.disk, &options.data_dir).await?;
+    Ok(Storage::open(env, options).await?)
+}

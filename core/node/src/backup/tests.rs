@@ -1,0 +1,233 @@
+//! Backups of simulated nodes, restored on a new disk.
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use minikv_base::env::disk::Disk;
+use minikv_base::env::{clock, random, task};
+use minikv_base::ids::{GroupId, VShard};
+use minikv_base::types::{Bucket, Change, NewContent, TransactWrite};
+use minikv_cluster::kv::Kv;
+use minikv_proto::backup::{self as wire, Read, Row, ask::What};
+use minikv_sim::{SimDisk, run};
+
+use super::holds::{HOLD_FOR, MAX_PAUSE};
+use super::{Moment, Restore, RestoreError, needed_by, spaces_of};
+use crate::cluster_tests::Nodes;
+use crate::sim_tests::{disk, options};
+use crate::tests::{get, keys, make_bucket, new, put};
+use crate::{Node, StartError};
+
+#[derive(Clone)]
+struct Backup {
+    moment: Moment,
+    rows: Vec<(u32, Vec<Row>)>,
+    items: Vec<(Bytes, Bytes)>,
+}
+
+async fn read_all(node: &Node, moment: Moment) -> Backup {
+    let (mut rows, mut items) = (Vec::new(), Vec::new());
+    for at in &moment.groups {
+        for space in spaces_of(GroupId(at.group as u16), 2) {
+            let mut read = Read {
+                group: at.group,
+                node: at.node,
+                from: space.to_be_bytes().to_vec().into(),
+                to: (space + 1).to_be_bytes().to_vec().into(),
+                items: Vec::new(),
+            };
+            let answer = node.read_backup(moment.id, read.clone()).await.unwrap();
+            for needed in answer.rows.iter().flat_map(|row| needed_by(row).unwrap()) {
+                read.items = vec![needed.name.clone()];
+                let mut answer = node.read_backup(moment.id, read.clone()).await.unwrap();
+                items.push((needed.name, answer.items.remove(0).bytes.unwrap()));
+            }
+            rows.push((at.group, answer.rows));
+        }
+    }
+    node.end_backup(moment.id).await;
+    Backup {
+        moment,
+        rows,
+        items,
+    }
+}
+
+async fn filled(backup: Backup, disk: &SimDisk) -> Result<Restore, RestoreError> {
+    let Moment {
+        version, groups, ..
+    } = backup.moment;
+    let mut restore = Restore::begin(disk.env(), options(), version, groups).await?;
+    for (group, rows) in backup.rows {
+        restore.add_rows(group, rows).await?;
+    }
+    restore.add_items(backup.items).await?;
+    Ok(restore)
+}
+
+async fn restored(backup: Backup, disk: &SimDisk) -> Arc<Node> {
+    filled(backup, disk).await.unwrap().finish().await.unwrap();
+    let node = Node::start(disk.env(), options()).await.unwrap();
+    assert_eq!(node.wrong_digests().unwrap(), [""; 0]);
+    assert_eq!(node.damaged_contents().await.unwrap(), [""; 0]);
+    node
+}
+
+async fn one_object() -> (Arc<Node>, Bucket) {
+    let node = Node::start(disk(1).env(), options()).await.unwrap();
+    let bucket = make_bucket(&node.kv(), "b").await;
+    put(&node.kv(), &bucket, "a", Bytes::from("first")).await;
+    (node, bucket)
+}
+
+/// Writes 1, 2, 3, ... to both keys in one transaction each.
+async fn count(kv: Kv, bucket: Bucket, pair: [String; 2], acknowledged: Arc<AtomicU64>) {
+    for number in 1u64.. {
+        let writes = pair.iter().map(|key| {
+            let content = NewContent::Inline(number.to_be_bytes().to_vec().into());
+            TransactWrite {
+                bucket: bucket.clone(),
+                key: key.clone().into(),
+                change: Change::Put(new(8, "etag"), content),
+            }
+        });
+        kv.transact(Vec::new(), writes.collect()).await.unwrap();
+        acknowledged.store(number, Ordering::Relaxed);
+    }
+}
+
+/// Groups have different leaders, and clients of all nodes write pairs of keys without a pause.
+#[test]
+fn backup_of_a_busy_cluster_has_no_partial_transaction() {
+    run(3, async {
+        let nodes = Nodes::start(3, 3, |_| {}, |_| {}).await;
+        let bucket = make_bucket(&nodes.node(1).kv(), "b").await;
+        nodes.lead(GroupId(1), 2).await;
+        nodes.lead(GroupId(2), 3).await;
+        let mut clients = Vec::new();
+        for node in 1..=3 {
+            let pair = [0, 1].map(|half| {
+                let mut all = (0..).map(|number| format!("{node}-{number}"));
+                let found = all.find(|key| VShard::of(bucket.id, key.as_bytes()).0 % 2 == half);
+                found.unwrap()
+            });
+            let (kv, done) = (nodes.node(node).kv(), Arc::<AtomicU64>::default());
+            task::spawn(count(kv, bucket.clone(), pair.clone(), done.clone()));
+            clients.push((pair, done));
+        }
+        clock::sleep(Duration::from_millis(300)).await;
+        for round in 0..6 {
+            clock::sleep(Duration::from_millis(random::below(30))).await;
+            let done = clients.iter().map(|(_, done)| done.load(Ordering::Relaxed));
+            let done: Vec<u64> = done.collect();
+            let through = nodes.node(1 + round % 3);
+            let moment = through.begin_backup().await.unwrap();
+            assert!(moment.paused < Duration::from_millis(200), "{moment:?}");
+            let copy = restored(read_all(through, moment).await, &disk(round)).await;
+            for (([one, other], _), done) in clients.iter().zip(done) {
+                let value = get(&copy.kv(), &bucket, one).await;
+                assert_eq!(value, get(&copy.kv(), &bucket, other).await);
+                assert!(value[..] >= done.to_be_bytes()[..]);
+            }
+        }
+    });
+}
+
+#[test]
+fn backup_can_be_read_through_a_node_that_does_not_hold_it() {
+    run(4, async {
+        let nodes = Nodes::start(4, 3, |_| {}, |_| {}).await;
+        let bucket = make_bucket(&nodes.node(1).kv(), "b").await;
+        let large = Bytes::from(vec![7; 100_000]);
+        put(&nodes.node(1).kv(), &bucket, "a", large.clone()).await;
+        let moment = nodes.node(2).begin_backup().await.unwrap();
+        let copy = restored(read_all(nodes.node(3), moment).await, &disk(9)).await;
+        assert_eq!(get(&copy.kv(), &bucket, "a").await, large);
+        put(&copy.kv(), &bucket, "b", large.clone()).await;
+        assert_eq!(copy.unsettled_storage(&[]).unwrap(), [""; 0]);
+    });
+}
+
+#[test]
+fn slow_backup_keeps_the_old_values_of_overwritten_objects() {
+    run(1, async {
+        let mut soon = options();
+        soon.limits.release_after = Duration::ZERO;
+        let node = Node::start(disk(1).env(), soon).await.unwrap();
+        let bucket = make_bucket(&node.kv(), "b").await;
+        let value = |key: usize, fill| Bytes::from(vec![fill; [3000, 200_000][key % 2]]);
+        for key in 0..20 {
+            put(&node.kv(), &bucket, &key.to_string(), value(key, 1)).await;
+        }
+        let moment = node.begin_backup().await.unwrap();
+        for key in 0..21 {
+            put(&node.kv(), &bucket, &key.to_string(), value(key, 2)).await;
+        }
+        node.sweep_now().await.unwrap();
+        node.checkpoint_now().await.unwrap();
+        node.compact_now().await.unwrap();
+        let segments = node.log.segments().len();
+        let copy = restored(read_all(&node, moment).await, &disk(2)).await;
+        assert_eq!(keys(&copy.kv(), &bucket).await.len(), 20);
+        for key in 0..20 {
+            let read = get(&copy.kv(), &bucket, &key.to_string()).await;
+            assert!(read == value(key, 1), "key {key}");
+        }
+        node.compact_now().await.unwrap();
+        assert!(
+            node.log.segments().len() < segments,
+            "the space was reclaimed"
+        );
+    });
+}
+
+#[test]
+fn backup_hold_expires_after_its_client_dies() {
+    run(1, async {
+        let (node, bucket) = one_object().await;
+        let (round, groups) = (1, vec![1]);
+        let what = Some(What::Hold(wire::Hold { round, groups }));
+        let held = super::answer(&node.host, wire::Ask { id: 1, what }).await;
+        assert_eq!(held.unwrap().groups.len(), 1);
+        let began = clock::now();
+        put(&node.kv(), &bucket, "a", Bytes::from("second")).await;
+        assert_eq!(began.elapsed().as_secs(), MAX_PAUSE.as_secs());
+        assert!(node.host.holds.any());
+        clock::sleep(HOLD_FOR).await;
+        assert!(!node.host.holds.any());
+    });
+}
+
+#[test]
+fn backup_with_a_missing_row_is_not_restored() {
+    run(1, async {
+        let (node, _) = one_object().await;
+        let mut backup = read_all(&node, node.begin_backup().await.unwrap()).await;
+        backup.rows[0].1.pop().unwrap();
+        let new = disk(2);
+        let finished = filled(backup, &new).await.unwrap().finish().await;
+        assert!(matches!(finished, Err(RestoreError::OtherRows(0))));
+        assert_eq!(new.list(Path::new("/")).unwrap(), []);
+    });
+}
+
+#[test]
+fn partial_restore_is_never_served_and_can_be_repeated() {
+    run(1, async {
+        let (node, bucket) = one_object().await;
+        let backup = read_all(&node, node.begin_backup().await.unwrap()).await;
+        let new = disk(2);
+        drop(filled(backup.clone(), &new).await.unwrap());
+        let started = Node::start(new.env(), options()).await;
+        assert!(matches!(started, Err(StartError::HalfRestored { .. })));
+        let copy = restored(backup.clone(), &new).await;
+        assert_eq!(get(&copy.kv(), &bucket, "a").await, "first");
+        copy.shutdown(Duration::from_secs(5)).await;
+        let again = filled(backup, &new).await;
+        assert!(matches!(again, Err(RestoreError::NotEmpty(_))));
+    });
+}

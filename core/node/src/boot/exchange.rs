@@ -1,0 +1,701 @@
+//! Asks every peer to confirm this node's boot, and confirms theirs.
+//!
+//! ```text
+//!   start ── Boot (number, nonce, all known boots) ──> peer: checks it, records it, fsyncs ── Booted ──> confirmed
+//!            sent to every peer periodically, so no event such as "connected" has to be detected
+//!
+//!   If the peer knows a different boot of this node, it returns that boot, and this node checks its own boot history.
+//!   If the boot is there, it retries and says so. If not, that boot ran on a different disk, and the node is excluded
+//! ```
+//! Always true:
+//! * a peer's boot is on disk, in both copies, before it is confirmed. A confirmation is a promise
+//!   that must survive a power failure;
+//! * a node responds as soon as it starts, before its groups are open and before it is confirmed
+//!   itself. After a power failure on all nodes, one of them has to go first;
+//! * a node that any peer has rejected no longer participates in anything and confirms no other
+//!   node;
+//! * a node that was declared lost when the cluster lost its majority is not confirmed, and is told
+//!   why (`recovered`).
+//!
+//! Elsewhere: the rules (`known`), the callers of `may_take_part` (`transport`).
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use minikv_base::env::disk::Disk;
+use minikv_base::env::{clock, task};
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_cluster::replica::peers::{PeerError, Peers};
+use minikv_proto::peer::{self, ask, reply};
+use parking_lot::Mutex;
+use prost::Message;
+
+use super::addresses::Addresses;
+use super::known::{KnownBoots, Verdict, is_confirmed};
+use super::number::{Boot, BootHistory};
+use super::recovered::Recovered;
+use crate::StartError;
+use crate::exclusion::Exclusion;
+use crate::twin_file::{Body, Found, TwinFile};
+
+const FORMAT: u32 = 1;
+const MAGIC: [u8; 8] = *b"minikvBK";
+/// A peer fsyncs four times before it responds.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay after a request that got no response or no confirmation.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The request is repeated after a confirmation, because the peer may learn of other boots later.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Body of the file `boots`.
+#[derive(Clone, PartialEq, Message)]
+struct BootsRow {
+    #[prost(message, repeated, tag = "1")]
+    nodes: Vec<peer::KnownBoot>,
+    #[prost(message, repeated, tag = "2")]
+    addresses: Vec<peer::KnownAddress>,
+    #[prost(message, optional, tag = "3")]
+    recovered: Option<peer::Recovered>,
+}
+
+/// Why a boot was not confirmed. The request is retried.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExchangeError {
+    /// This node is excluded, for the given reason.
+    #[error("{0}")]
+    Excluded(String),
+    #[error("the boot records in the message are malformed")]
+    Unreadable,
+    #[error("the response came from an earlier boot of the peer")]
+    Outdated,
+    #[error("the peer sent an unexpected response")]
+    OtherAnswer,
+    #[error("the peer was declared lost during cluster recovery")]
+    GivenUp,
+    #[error(
+        "another recovery has already advanced the cluster to incarnation {0}; check the cluster's status"
+    )]
+    LaterIncarnation(u64),
+    #[error("failed to write the boot table: {0}")]
+    NotWritten(#[source] io::Error),
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+}
+
+/// See the module documentation.
+pub(crate) struct BootExchange {
+    node: NodeId,
+    own: BootHistory,
+    /// The nodes that this one was founded with or contacted to join. They act as the voters of a
+    /// group whose log names none yet.
+    founders: BTreeSet<NodeId>,
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    known: Mutex<KnownBoots>,
+    addresses: Mutex<Addresses>,
+    recovered: Mutex<Recovered>,
+    confirmations: Mutex<Confirmations>,
+    exclusion: Arc<Exclusion>,
+    /// The file is changed by one task at a time.
+    writing: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct Confirmations {
+    by: BTreeSet<NodeId>,
+    /// Groups in which enough voters have confirmed this boot. This holds for the rest of the run.
+    groups: BTreeSet<GroupId>,
+}
+
+fn nonce_to_wire(boot: Boot) -> Bytes {
+    Bytes::copy_from_slice(&boot.nonce.to_be_bytes())
+}
+
+fn boot_to_wire(node: NodeId, boot: Boot) -> peer::KnownBoot {
+    peer::KnownBoot {
+        node: node.0,
+        number: boot.number,
+        nonce: nonce_to_wire(boot),
+    }
+}
+
+fn boot_from_wire(number: u64, nonce: &[u8]) -> Result<Boot, ExchangeError> {
+    let nonce = nonce.try_into().map_err(|_| ExchangeError::Unreadable)?;
+    Ok(Boot {
+        number,
+        nonce: u128::from_be_bytes(nonce),
+    })
+}
+
+/// Decodes all rows, or fails if any is malformed.
+fn table_from_wire(rows: &[peer::KnownBoot]) -> Result<KnownBoots, ExchangeError> {
+    let one = |row: &peer::KnownBoot| {
+        let boot = boot_from_wire(row.number, &row.nonce)?;
+        Ok((NodeId(row.node), boot))
+    };
+    rows.iter().map(one).collect()
+}
+
+fn table_to_wire(boots: &KnownBoots) -> Vec<peer::KnownBoot> {
+    boots
+        .iter()
+        .map(|(node, boot)| boot_to_wire(node, boot))
+        .collect()
+}
+
+fn file_in(dir: &Path) -> TwinFile {
+    TwinFile::new(dir, "boots", MAGIC)
+}
+
+/// Whether this node has ever known another node.
+pub(crate) fn has_peers(disk: &dyn Disk, dir: &Path) -> Result<bool, StartError> {
+    let found = file_in(dir).read(disk);
+    match found.map_err(StartError::io("read boots", dir))? {
+        Found::Absent => Ok(false),
+        Found::Damaged(_) => Ok(true),
+        Found::Intact { bodies, .. } => {
+            let row = |body: &Body| BootsRow::decode(body.bytes.clone()).unwrap_or_default();
+            Ok(bodies.iter().any(|body| !row(body).nodes.is_empty()))
+        }
+    }
+}
+
+/// The address that this node announced to its peers. Empty if it announced none.
+pub(crate) fn told_address(
+    disk: &dyn Disk,
+    dir: &Path,
+    node: NodeId,
+) -> Result<String, StartError> {
+    let found = file_in(dir).read(disk);
+    let Found::Intact { bodies, .. } = found.map_err(StartError::io("read boots", dir))? else {
+        return Ok(String::new());
+    };
+    let mut known = Addresses::default();
+    for body in bodies {
+        // Unreadable data is reported when the directory is opened.
+        let row = BootsRow::decode(body.bytes).unwrap_or_default();
+        known.learn_all(&Addresses::of_wire(&row.addresses));
+    }
+    let own = known.iter().find(|(known, _)| *known == node);
+    Ok(own.map_or_else(String::new, |(_, address)| address.to_owned()))
+}
+
+impl BootExchange {
+    /// Reads the known boots. A node that has never known a peer has no file.
+    pub(crate) fn open(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        node: NodeId,
+        own: BootHistory,
+        founders: BTreeSet<NodeId>,
+    ) -> Result<BootExchange, StartError> {
+        let found = file_in(dir).read(&*disk);
+        let mut known = KnownBoots::default();
+        let mut addresses = Addresses::default();
+        let mut recovered = Recovered::default();
+        match found.map_err(StartError::io("read boots", dir))? {
+            Found::Absent => {}
+            Found::Damaged(what) => return Err(StartError::damaged(dir, "boots", what)),
+            // If the copies differ, merge both: a crash occurred between the two writes, and known
+            // boots only increase.
+            Found::Intact { bodies, .. } => {
+                let unreadable = || StartError::damaged(dir, "boots", "unreadable".to_owned());
+                for body in bodies {
+                    let row = BootsRow::decode(body.bytes).map_err(|_| unreadable())?;
+                    let boots = table_from_wire(&row.nodes).map_err(|_| unreadable())?;
+                    boots
+                        .iter()
+                        .for_each(|(node, boot)| known.learn(node, boot));
+                    addresses.learn_all(&Addresses::of_wire(&row.addresses));
+                    recovered.learn(&Recovered::of_wire(row.recovered.as_ref()));
+                }
+            }
+        }
+        let exclusion = Exclusion::default();
+        if recovered.refuses(node) {
+            exclusion.exclude(recovered.words(node));
+        }
+        Ok(BootExchange {
+            node,
+            own,
+            founders,
+            disk,
+            dir: dir.to_owned(),
+            known: Mutex::new(known),
+            addresses: Mutex::new(addresses),
+            recovered: Mutex::new(recovered),
+            confirmations: Mutex::default(),
+            exclusion: Arc::new(exclusion),
+            writing: tokio::sync::Mutex::new(()),
+        })
+    }
+
+    /// Records this node's own address and those given by an operator. Durable on return.
+    pub(crate) async fn set_addresses(
+        &self,
+        own: &str,
+        named: &[(u64, String)],
+    ) -> Result<(), ExchangeError> {
+        let number = self.own().number;
+        let change = |addresses: &mut Addresses, _: &mut Recovered| {
+            addresses.learn(self.node, number, own);
+            for (node, address) in named {
+                addresses.correct(NodeId(*node), address);
+            }
+        };
+        self.keep(KnownBoots::default(), change).await
+    }
+
+    /// The addresses of all known nodes.
+    pub(crate) fn addresses(&self) -> Addresses {
+        self.addresses.lock().clone()
+    }
+
+    /// The nodes that continued after the cluster last lost its majority.
+    pub(crate) fn recovered(&self) -> Recovered {
+        self.recovered.lock().clone()
+    }
+
+    /// Whether a node was declared lost in that recovery.
+    pub(crate) fn refuses(&self, node: NodeId) -> bool {
+        self.recovered.lock().refuses(node)
+    }
+
+    /// Permanently rejects the nodes that are declared lost. Durable on return.
+    pub(crate) async fn give_up(&self, others: &Recovered) -> Result<(), ExchangeError> {
+        self.hear_of_recovery(others).await?;
+        let known = self.recovered();
+        match known == *others {
+            true => Ok(()),
+            false => Err(ExchangeError::LaterIncarnation(known.incarnation)),
+        }
+    }
+
+    /// Adopts a later incarnation of the cluster. If it does not include this node, the node is
+    /// excluded.
+    async fn hear_of_recovery(&self, heard: &Recovered) -> Result<(), ExchangeError> {
+        if heard.incarnation <= self.recovered.lock().incarnation {
+            return Ok(());
+        }
+        let learn = |_: &mut Addresses, known: &mut Recovered| known.learn(heard);
+        // Persist first, so that the node still knows after a restart. A disk that cannot store
+        // this cannot store entries either.
+        let kept = self.keep(KnownBoots::default(), learn).await;
+        if heard.refuses(self.node) {
+            self.exclusion.exclude(heard.words(self.node));
+        }
+        kept
+    }
+
+    pub(crate) fn own(&self) -> Boot {
+        self.own.boot
+    }
+
+    /// Whether a newer boot of this peer is known.
+    pub(crate) fn is_outdated(&self, from: NodeId, number: u64) -> bool {
+        self.known.lock().is_outdated(from, number)
+    }
+
+    /// Whether this is the peer's latest known boot. If so, this node has confirmed it and ignores
+    /// the peer's earlier boots.
+    pub(crate) fn is_newest(&self, from: NodeId, number: u64) -> bool {
+        self.known.lock().is_newest(from, number)
+    }
+
+    /// Number of the newest boot of this peer that this node knows of. 0: none.
+    pub(crate) fn newest_known(&self, node: NodeId) -> u64 {
+        self.known.lock().newest(node)
+    }
+
+    /// Every node known to this one, from this run or earlier ones.
+    pub(crate) fn known_nodes(&self) -> Vec<NodeId> {
+        self.known.lock().iter().map(|(node, _)| node).collect()
+    }
+
+    pub(crate) fn founders(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.founders.iter().copied()
+    }
+
+    /// Whether this node may vote, campaign and acknowledge entries in a group. `voters` come from
+    /// its log.
+    ///
+    /// `catching_up`: the node has rejoined the group and is missing entries that were committed
+    /// without it. Its log names old voters or none, so the voters from the leader's request are
+    /// used instead, once the leader has named any.
+    pub(crate) fn may_take_part(
+        &self,
+        group: GroupId,
+        catching_up: Option<BTreeSet<NodeId>>,
+        voters: impl FnOnce() -> Vec<BTreeSet<NodeId>>,
+    ) -> bool {
+        if self.exclusion.reason().is_some() {
+            return false;
+        }
+        minikv_base::planted!("boot-not-confirmed-before-vote" => return true);
+        let mut confirmations = self.confirmations.lock();
+        if confirmations.groups.contains(&group) {
+            return true;
+        }
+        let is_catching_up = catching_up.is_some();
+        let named = catching_up.filter(|named| !named.is_empty());
+        let mut voters = named.map_or_else(voters, |named| vec![named]);
+        if voters.iter().all(BTreeSet::is_empty) {
+            if is_catching_up {
+                return false;
+            }
+            voters = vec![self.founders.clone()];
+        }
+        let is_confirmed = is_confirmed(&voters, self.node, &confirmations.by);
+        // Once the node has caught up, its log may name other voters.
+        if is_confirmed && !is_catching_up {
+            confirmations.groups.insert(group);
+        }
+        is_confirmed
+    }
+
+    /// Resolves once a peer has rejected this node. Supports one waiting task.
+    pub(crate) fn excluded(&self) -> impl Future<Output = String> + Send + 'static {
+        let exclusion = self.exclusion.clone();
+        async move { exclusion.wait().await }
+    }
+
+    /// Why a peer rejected this node, if one did.
+    pub(crate) fn exclusion(&self) -> Option<String> {
+        self.exclusion.reason()
+    }
+
+    /// Excludes this process from all further participation.
+    pub(crate) fn exclude(&self, why: String) {
+        self.exclusion.exclude(why);
+    }
+
+    /// The response to a gateway's greeting.
+    pub(crate) fn to_gateway(&self) -> peer::Greeted {
+        peer::Greeted {
+            number: self.own().number,
+            nonce: nonce_to_wire(self.own()),
+            addresses: self.addresses().to_wire(),
+            ..peer::Greeted::default()
+        }
+    }
+
+    /// Records a node's boot and the addresses that it knows. Used on a gateway, which confirms no
+    /// boots.
+    pub(crate) async fn take_greeted(
+        &self,
+        from: NodeId,
+        told: &peer::Greeted,
+    ) -> Result<(), ExchangeError> {
+        let run = boot_from_wire(told.number, &told.nonce)?;
+        let run = [(from, run)].into_iter().collect();
+        self.learn(from, run, &told.addresses).await
+    }
+
+    fn exclude_this(&self, by: NodeId, known: Boot) {
+        self.exclusion.exclude(format!(
+            "node {} is refused: node {} has seen its boot number {}, which is not in this disk's history (this is boot number {}). The disk is an old copy, or another disk with the same node ID, and may be missing writes that the node acknowledged. Empty the data directory and join as a new node: `minikv server --join TOKEN@HOST:9002`",
+            self.node.0, by.0, known.number, self.own.boot.number
+        ));
+    }
+
+    /// Adds the boots and addresses that a peer knows. Durable on return.
+    async fn learn(
+        &self,
+        from: NodeId,
+        theirs: KnownBoots,
+        addresses: &[peer::KnownAddress],
+    ) -> Result<(), ExchangeError> {
+        let of_this = theirs.iter().find(|(node, _)| *node == self.node);
+        let is_foreign = |(_, boot): &(NodeId, Boot)| !self.own.contains(*boot);
+        let foreign =
+            minikv_base::planted!("boot-number-ignored", None, of_this.filter(is_foreign));
+        if let Some((_, known)) = foreign {
+            self.exclude_this(from, known);
+        }
+        let addresses = Addresses::of_wire(addresses);
+        self.keep(theirs, |all, _| all.learn_all(&addresses)).await
+    }
+
+    /// Merges these into the known state. Durable on return.
+    async fn keep(
+        &self,
+        boots: KnownBoots,
+        change: impl FnOnce(&mut Addresses, &mut Recovered),
+    ) -> Result<(), ExchangeError> {
+        let _alone = self.writing.lock().await;
+        let mut all = self.known.lock().clone();
+        let others = boots.iter().filter(|(node, _)| *node != self.node);
+        others.for_each(|(node, boot)| all.learn(node, boot));
+        let mut reached = self.addresses.lock().clone();
+        let mut recovered = self.recovered();
+        change(&mut reached, &mut recovered);
+        let is_known = all == *self.known.lock() && reached == *self.addresses.lock();
+        if is_known && recovered == *self.recovered.lock() {
+            return Ok(());
+        }
+        let row = BootsRow {
+            nodes: table_to_wire(&all),
+            addresses: reached.to_wire(),
+            recovered: recovered.to_wire(),
+        };
+        let body = row.encode_to_vec();
+        let (disk, file) = (self.disk.clone(), file_in(&self.dir));
+        let write = async move { file.write(&*disk, FORMAT, &body).await };
+        let written = task::spawn_thread("boots", write).await;
+        let written = written.map_err(io::Error::other).flatten();
+        written.map_err(ExchangeError::NotWritten)?;
+        *self.known.lock() = all;
+        *self.addresses.lock() = reached;
+        *self.recovered.lock() = recovered;
+        Ok(())
+    }
+
+    fn table(&self) -> Vec<peer::KnownBoot> {
+        table_to_wire(&self.known.lock())
+    }
+
+    /// Confirms a peer's boot, or names the newer one.
+    pub(crate) async fn answer(
+        &self,
+        from: NodeId,
+        asked: peer::Boot,
+    ) -> Result<peer::Booted, ExchangeError> {
+        if let Some(reason) = self.exclusion.reason() {
+            return Err(ExchangeError::Excluded(reason));
+        }
+        let heard = Recovered::of_wire(asked.recovered.as_ref());
+        self.hear_of_recovery(&heard).await?;
+        if self.refuses(from) {
+            return Ok(peer::Booted {
+                number: self.own().number,
+                nonce: nonce_to_wire(self.own()),
+                recovered: self.recovered().to_wire(),
+                ..peer::Booted::default()
+            });
+        }
+        let theirs = boot_from_wire(asked.number, &asked.nonce)?;
+        let mut table = table_from_wire(&asked.table)?;
+        let after = asked
+            .after
+            .and_then(|row| boot_from_wire(row.number, &row.nonce).ok());
+        let verdict = self.known.lock().judge(from, theirs, after);
+        if verdict == Verdict::Accepted {
+            table.learn(from, theirs);
+            self.learn(from, table, &asked.addresses).await?;
+        }
+        // Check again: two runs of the same node may have sent requests concurrently.
+        let verdict = self.known.lock().judge(from, theirs, after);
+        Ok(peer::Booted {
+            number: self.own().number,
+            nonce: nonce_to_wire(self.own()),
+            instead: match verdict {
+                Verdict::Accepted => None,
+                Verdict::Refused { known } => Some(boot_to_wire(from, known)),
+            },
+            table: self.table(),
+            addresses: self.addresses().to_wire(),
+            recovered: self.recovered().to_wire(),
+        })
+    }
+
+    /// Processes a peer's response. `Some`: the peer did not confirm, and knows this other boot of
+    /// the node.
+    async fn take_answer(
+        &self,
+        from: NodeId,
+        answer: peer::Booted,
+    ) -> Result<Option<Boot>, ExchangeError> {
+        let heard = Recovered::of_wire(answer.recovered.as_ref());
+        self.hear_of_recovery(&heard).await?;
+        if let Some(reason) = self.exclusion.reason() {
+            return Err(ExchangeError::Excluded(reason));
+        }
+        if self.refuses(from) {
+            return Err(ExchangeError::GivenUp);
+        }
+        let theirs = boot_from_wire(answer.number, &answer.nonce)?;
+        let table = table_from_wire(&answer.table)?;
+        if self.is_outdated(from, theirs.number) {
+            return Err(ExchangeError::Outdated);
+        }
+        if let Some(instead) = answer.instead {
+            let known = boot_from_wire(instead.number, &instead.nonce)?;
+            if !self.own.contains(known) {
+                self.exclude_this(from, known);
+            }
+            return Ok(Some(known));
+        }
+        // Skip the peer's own boot, which it proves with its own request.
+        let others = table.iter().filter(|(node, _)| *node != from);
+        let table: KnownBoots = others.collect();
+        self.learn(from, table, &answer.addresses).await?;
+        self.confirmations.lock().by.insert(from);
+        Ok(None)
+    }
+
+    /// Repeatedly asks one peer to confirm this boot, for as long as the node runs.
+    pub(crate) async fn keep_asking(self: Arc<Self>, to: NodeId, peers: Arc<dyn Peers>) {
+        let mut after = None;
+        loop {
+            let question = ask::What::Boot(peer::Boot {
+                number: self.own().number,
+                nonce: nonce_to_wire(self.own()),
+                table: self.table(),
+                after: after.map(|known| boot_to_wire(self.node, known)),
+                addresses: self.addresses().to_wire(),
+                recovered: self.recovered().to_wire(),
+            });
+            // The request is not for any group, so group 0 stands in for the node.
+            let answer = peers
+                .ask(to, GroupId::DIRECTORY, question, ANSWER_TIMEOUT)
+                .await;
+            let known = match answer {
+                Ok(reply::What::Booted(answer)) => self.take_answer(to, answer).await,
+                Ok(_) => Err(ExchangeError::OtherAnswer),
+                Err(error) => Err(error.into()),
+            };
+            if self.exclusion.reason().is_some() {
+                return;
+            }
+            match known {
+                Ok(None) => clock::sleep(REPEAT_INTERVAL).await,
+                // The next request states that this boot came after that one.
+                Ok(Some(known)) if after != Some(known) => after = Some(known),
+                Ok(Some(_)) => clock::sleep(RETRY_DELAY).await,
+                Err(error) => {
+                    tracing::debug!(to = to.0, %error, "this boot is not confirmed");
+                    clock::sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use minikv_sim::{SimDisk, run};
+
+    use super::*;
+
+    /// The bytes of docs/formats/data-dir.md. A changed format gets a golden value of its own; this one stays readable.
+    const GOLDEN: &str = "6d696e696b76424b00000001000000190a17080210ac021a10101112131415161718191a1b1c1d1e1fb586a0a0";
+
+    fn boot(number: u64, nonce: u128) -> Boot {
+        Boot { number, nonce }
+    }
+
+    fn exchange(disk: &SimDisk, node: u64, own: BootHistory) -> BootExchange {
+        let founders = [1, 2, 3].map(NodeId).into();
+        let dir = Path::new("/data");
+        BootExchange::open(disk.env().disk, dir, NodeId(node), own, founders).unwrap()
+    }
+
+    fn disk() -> SimDisk {
+        let disk = SimDisk::new(1);
+        disk.plant_dir("/data").unwrap();
+        disk
+    }
+
+    fn asks(own: Boot, table: &KnownBoots) -> peer::Boot {
+        peer::Boot {
+            number: own.number,
+            nonce: nonce_to_wire(own),
+            table: table_to_wire(table),
+            after: None,
+            addresses: Vec::new(),
+            recovered: None,
+        }
+    }
+
+    #[test]
+    fn version_1_boot_table_is_written_and_read_byte_for_byte() {
+        let row = BootsRow {
+            nodes: vec![boot_to_wire(
+                NodeId(2),
+                boot(300, 0x1011_1213_1415_1617_1819_1a1b_1c1d_1e1f),
+            )],
+            addresses: Vec::new(),
+            recovered: None,
+        };
+        let file = file_in(Path::new("/data"));
+        let bytes = file.encode(FORMAT, &row.encode_to_vec());
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, GOLDEN);
+        let body = file.decode(&bytes).unwrap();
+        assert_eq!(BootsRow::decode(body.bytes).unwrap(), row);
+    }
+
+    /// A confirmation is a promise: a power cut right after it must not make the peer forget which boot it confirmed.
+    #[test]
+    fn confirmed_boot_survives_a_power_cut() {
+        run(1, async {
+            let disk = disk();
+            let this = exchange(&disk, 2, BootHistory::of(1, &[1]));
+            let said = this.answer(NodeId(1), asks(boot(5, 50), &KnownBoots::default()));
+            assert!(said.await.unwrap().instead.is_none());
+            for choice in disk.power_cuts() {
+                let after = disk.after_power_cut(&choice);
+                let this = exchange(&after, 2, BootHistory::of(2, &[2, 1]));
+                let again = this.answer(NodeId(1), asks(boot(5, 51), &KnownBoots::default()));
+                let instead = again.await.unwrap().instead.unwrap();
+                let known = boot_from_wire(instead.number, &instead.nonce).unwrap();
+                assert_eq!(known, boot(5, 50));
+                assert!(this.is_outdated(NodeId(1), 4));
+            }
+        });
+    }
+
+    /// A founder rejoins a group after the other founders were removed. Waiting for them would
+    /// block forever.
+    #[test]
+    fn rejoining_replica_does_not_wait_for_removed_founders() {
+        run(1, async {
+            let this = exchange(&disk(), 1, BootHistory::of(1, &[1]));
+            let unknown = || vec![BTreeSet::new()];
+            let first_entry = || vec![[NodeId(1)].into()];
+            let now: BTreeSet<NodeId> = [1, 4, 6].map(NodeId).into();
+            let confirms = |node| _ = this.confirmations.lock().by.insert(NodeId(node));
+            assert!(
+                !this.may_take_part(GroupId(1), None, unknown),
+                "it is a founder"
+            );
+            assert!(!this.may_take_part(GroupId(1), Some(BTreeSet::new()), unknown));
+            assert!(!this.may_take_part(GroupId(1), Some(now.clone()), first_entry));
+            confirms(2);
+            assert!(!this.may_take_part(GroupId(1), Some(now.clone()), first_entry));
+            confirms(6);
+            assert!(this.may_take_part(GroupId(1), Some(now.clone()), first_entry));
+            // Once it has caught up, its log may name other voters.
+            assert!(!this.may_take_part(GroupId(1), None, || vec![[1, 7, 8].map(NodeId).into()]));
+            assert!(this.may_take_part(GroupId(1), None, || vec![now.clone()]));
+        });
+    }
+
+    /// A peer that never saw the latest boot may confirm an old copy of the disk. The old copy is
+    /// excluded as soon as any peer reports that boot to it.
+    #[test]
+    fn old_disk_copy_is_excluded_once_it_learns_of_a_newer_boot() {
+        run(1, async {
+            let disk = disk();
+            // The boot number kept increasing after the disk was restored from the old copy.
+            let this = exchange(&disk, 1, BootHistory::of(7, &[71, 61, 51, 40]));
+            let table: KnownBoots = [(NodeId(1), boot(5, 50))].into_iter().collect();
+            let heard = this.answer(NodeId(3), asks(boot(1, 3), &table)).await;
+            assert!(heard.is_ok());
+            let why = this.exclusion().unwrap();
+            assert!(why.contains("--join"), "{why}");
+            assert!(!this.may_take_part(GroupId(1), None, || vec![[NodeId(1)].into()]));
+            // It no longer confirms any node.
+            assert!(
+                this.answer(NodeId(3), asks(boot(1, 3), &table))
+                    .await
+                    .is_err()
+            );
+        });
+    }
+}

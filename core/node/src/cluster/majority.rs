@@ -1,0 +1,54 @@
+//! Whether this node reaches a majority, for readiness probes.
+//!
+//! Always true: a node is ready if a linearizable read of group 0 succeeded within the last five
+//! seconds. Every request begins with such a read, so this matches what a client would see.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use minikv_base::env::clock;
+use minikv_cluster::shard::router::Router;
+use minikv_state::read;
+use parking_lot::Mutex;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// An election takes about a second, and clients notice no more than that.
+const READY_WITHOUT: Duration = Duration::from_secs(5);
+
+/// When group 0 was last read.
+pub(crate) struct Majority {
+    last_seen: Mutex<clock::Instant>,
+}
+
+impl Majority {
+    pub(crate) fn new() -> Arc<Majority> {
+        Arc::new(Majority {
+            last_seen: Mutex::new(clock::now()),
+        })
+    }
+
+    /// Reads at an interval until dropped.
+    pub(crate) async fn watch(self: Arc<Self>, router: Arc<Router>) {
+        loop {
+            // Goes through another node if this one has no replica of group 0.
+            let read = async { router.directory()?.query(read::cluster).await.map(drop) };
+            if let Ok(Ok(())) = clock::timeout(READ_TIMEOUT, read).await {
+                *self.last_seen.lock() = clock::now();
+            }
+            clock::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// The error says how long there has been no majority.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let without = clock::now() - *self.last_seen.lock();
+        match without > READY_WITHOUT {
+            true => Err(format!(
+                "no majority of the cluster has responded for {} s; requests that need one are waiting",
+                without.as_secs()
+            )),
+            false => Ok(()),
+        }
+    }
+}

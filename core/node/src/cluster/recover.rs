@@ -1,0 +1,466 @@
+//! Executes the plan from `lost_majority`: the survivors permanently reject the lost nodes, then
+//! continue without them.
+//!
+//! ```text
+//!   survivor 1, called by the operator         every survivor                            the node that takes over a group
+//!   survey ───────────────────────────────────> reports its copies, and which lost nodes respond
+//!   plan, confirmed by the operator
+//!   continue without these nodes ─────────────> rejects them, durably
+//!   take over group 0, then the others ──────────────────────────────────────────────────> appends the entry and the voters, campaigns
+//! ```
+//! Always true:
+//! * the new incarnation is on every survivor's disk before any node campaigns under it;
+//! * each attempt has its own incarnation, and a node acts only on its latest one. Messages from
+//!   earlier attempts are ignored;
+//! * a group that has a majority is never taken over, so the same command can be repeated after a
+//!   crash at any point;
+//! * no log entry is discarded: uncommitted entries become committed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use minikv_base::env::{clock, task};
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_base::types::KvError;
+use minikv_cluster::group::cluster_cache::ClusterState;
+use minikv_cluster::group::command::Proposal;
+use minikv_cluster::group::{Group, MemberStatus, damaged_log};
+use minikv_cluster::raft::types::{decode_vote, entries_of_survivors, vote_in_unused_term};
+use minikv_cluster::repair::member;
+use minikv_cluster::replica::peers::PeerError;
+use minikv_proto::entry as wire;
+use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::row::{self, NodeState};
+use minikv_state::answer::Answer;
+use minikv_state::cluster_version::needed_by;
+use minikv_state::entry::{self, Body};
+use minikv_state::read;
+use minikv_storage::log::EntryPart;
+
+use super::hosting::GroupHost;
+use super::lost_majority::{RecoveryPlan, RecoveryRefused, is_majority, plan};
+use super::operator::change_state;
+use super::{HostError, RecoveredGroup, upgrade};
+use crate::Node;
+use crate::boot::exchange::BootExchange;
+use crate::boot::recovered::Recovered;
+
+/// A live node responds to this request immediately.
+const LOST_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// A survivor probes the lost nodes before it responds.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(4);
+/// For the other survivors of a group to vote, and for the first entry to be committed.
+const LEAD_TIMEOUT: Duration = Duration::from_secs(20);
+const GO_ON_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How many entries at the end of a log to search for a command. Its timestamp shows how recent the
+/// log is.
+const LAST_ENTRIES: [u64; 3] = [1, 16, 256];
+
+impl Node {
+    /// Previews the effect of declaring these nodes lost. Changes nothing.
+    pub async fn plan_recovery(&self, lost: &[u64]) -> Result<RecoveryPlan, RecoveryRefused> {
+        plan_for(&self.host, lost).await
+    }
+
+    /// All other known nodes, except those that were removed or declared lost.
+    pub fn other_nodes(&self) -> Vec<u64> {
+        let all = present(&self.host).into_iter();
+        all.filter(|node| *node != self.id()).collect()
+    }
+
+    /// Permanently declares these nodes lost, provided that this still produces the given
+    /// incarnation (`plan_recovery`). Returns when the cluster is serving again.
+    pub async fn give_up_nodes(
+        &self,
+        lost: &[u64],
+        incarnation: u64,
+    ) -> Result<RecoveryPlan, RecoveryRefused> {
+        let (host, lost) = (self.host.clone(), lost.to_vec());
+        // Run in a separate task, so that it continues if the caller stops waiting.
+        let done = task::spawn(async move {
+            let _alone = host.recovering.lock().await;
+            let plan = plan_for(&host, &lost).await?;
+            if plan.incarnation != incarnation {
+                return Err(RecoveryRefused::Changed);
+            }
+            let carried_out = carry_out(&host, &plan).await;
+            carried_out.map_err(|error| RecoveryRefused::Failed(error.to_string()))?;
+            Ok(plan)
+        });
+        let done = done.await;
+        done.unwrap_or_else(|error| Err(RecoveryRefused::Failed(error.to_string())))
+    }
+}
+
+fn boots(host: &GroupHost) -> Result<&Arc<BootExchange>, HostError> {
+    let boots = host.boots.as_ref();
+    boots.ok_or_else(|| HostError::NotRecovered("this node is not part of a cluster".to_owned()))
+}
+
+/// Known nodes that were neither removed nor declared lost.
+fn present(host: &GroupHost) -> BTreeSet<u64> {
+    let known = host.router.cluster_cache.known();
+    let heard = host.boots.iter().flat_map(|boots| boots.known_nodes());
+    let mut all: BTreeSet<NodeId> = known.present().chain(heard).collect();
+    let recovered = host.boots.as_ref().map(|boots| boots.recovered());
+    let recovered = recovered.unwrap_or_default();
+    all.retain(|node| !known.is_gone(*node) && !recovered.refuses(*node));
+    all.insert(host.identity.node);
+    all.into_iter().map(|node| node.0).collect()
+}
+
+/// Surveys all nodes that are not listed as lost.
+async fn plan_for(host: &Arc<GroupHost>, lost: &[u64]) -> Result<RecoveryPlan, RecoveryRefused> {
+    let this = host.identity.node.0;
+    let lost: BTreeSet<u64> = lost.iter().copied().collect();
+    let mut said: BTreeMap<u64, peer::Surveyed> = BTreeMap::new();
+    if host.identity.node.is_gateway() {
+        return Err(RecoveryRefused::IsGateway);
+    }
+    if lost.contains(&this) {
+        return Err(RecoveryRefused::AsksItself(this));
+    }
+    said.insert(
+        this,
+        survey(host, &lost.iter().copied().collect::<Vec<_>>()).await,
+    );
+    loop {
+        let known = said.values().flat_map(|survey| &survey.nodes).copied();
+        let known: BTreeSet<u64> = known.collect();
+        let ever = host.router.cluster_cache.known().nodes;
+        // An earlier attempt may have declared it lost.
+        let refused = |node: &u64| boots(host).is_ok_and(|boots| boots.refuses(NodeId(*node)));
+        let is_known =
+            |node: &u64| known.contains(node) || ever.contains_key(node) || refused(node);
+        if let Some(node) = lost.iter().find(|node| !is_known(node)) {
+            return Err(RecoveryRefused::NoSuchNode {
+                node: *node,
+                known: known.into_iter().collect(),
+            });
+        }
+        let unasked = known
+            .into_iter()
+            .filter(|node| !lost.contains(node) && !said.contains_key(node));
+        let asked = unasked.map(|node| {
+            let lost = lost.iter().copied().collect();
+            let answer = ask(
+                host,
+                node,
+                ask::What::Survey(peer::Survey { lost }),
+                SURVEY_TIMEOUT,
+            );
+            async move { (node, answer.await) }
+        });
+        let answers = join_all(asked).await;
+        if answers.is_empty() {
+            return plan(this, &lost, host.identity.data_groups, &said);
+        }
+        for (node, answer) in answers {
+            let why = match answer {
+                Ok(reply::What::Surveyed(surveyed)) => {
+                    said.insert(node, surveyed);
+                    continue;
+                }
+                Ok(_) => "it sent an unexpected response".to_owned(),
+                Err(error) => error.why,
+            };
+            return Err(RecoveryRefused::Silent { node, why });
+        }
+    }
+}
+
+async fn ask(
+    host: &GroupHost,
+    node: u64,
+    what: ask::What,
+    timeout: Duration,
+) -> Result<reply::What, PeerError> {
+    let node = NodeId(node);
+    match &host.peers {
+        Some(peers) => peers.ask(node, GroupId::DIRECTORY, what, timeout).await,
+        None => Err(PeerError {
+            node,
+            why: "this node has no peers".to_owned(),
+        }),
+    }
+}
+
+/// This node's state for each group, and which of the `lost` nodes respond to it.
+pub(crate) async fn survey(host: &Arc<GroupHost>, lost: &[u64]) -> peer::Surveyed {
+    let asked = lost.iter().map(|node| async move {
+        let question = ask::What::Directory(peer::Directory {});
+        let answer = ask(host, *node, question, LOST_TIMEOUT).await;
+        answer.is_ok().then_some(*node)
+    });
+    let answering = join_all(asked).await.into_iter().flatten().collect();
+    let mut copies = Vec::new();
+    for group in host.router.groups.all() {
+        copies.push(copy_of(&group).await);
+    }
+    peer::Surveyed {
+        answering,
+        copies,
+        incarnation: match &host.boots {
+            Some(boots) => boots.recovered().incarnation,
+            None => 0,
+        },
+        nodes: present(host).into_iter().collect(),
+    }
+}
+
+async fn copy_of(group: &Group) -> peer::GroupCopy {
+    let last = group.log.log_state(group.id).last;
+    let view = group.replica.view();
+    let missing = read::missing_count(&*view, group.replica.node.0);
+    drop(view);
+    peer::GroupCopy {
+        group: u32::from(group.id.0),
+        last: last.map(|last| peer::LogId {
+            term: last.term,
+            index: last.index,
+        }),
+        voters: voters(group),
+        trouble: trouble(group).unwrap_or_default(),
+        newest_write_ms: newest_write_ms(group).await,
+        missing: missing.unwrap_or(0),
+    }
+}
+
+fn voters(group: &Group) -> Vec<peer::Voters> {
+    let sets = group.raft().map(|raft| raft.recent_members().voters);
+    let sets = sets.unwrap_or_default().into_iter();
+    sets.map(|set| peer::Voters {
+        nodes: set.into_iter().collect(),
+    })
+    .collect()
+}
+
+/// Why the group cannot be recovered from this copy.
+fn trouble(group: &Group) -> Option<String> {
+    // Check the log, not the rows: after a restart without a majority, the rows end at the last
+    // checkpoint.
+    if group.log.log_state(group.id).last.is_none() {
+        return Some("it had not received any log entries yet".to_owned());
+    }
+    if group.floor() > 0 {
+        return Some("it had not caught up with the others".to_owned());
+    }
+    if let Some(why) = damaged_log::reason_not_to_vote(group) {
+        return Some(why);
+    }
+    match group.status() {
+        MemberStatus::Serving { .. } if group.has_unreadable_rows() => {
+            Some("some of its rows are damaged".to_owned())
+        }
+        MemberStatus::Serving { .. } => None,
+        MemberStatus::Starting => Some("it is still starting; try again in a moment".to_owned()),
+        MemberStatus::ReadOnly(why)
+        | MemberStatus::OutOfService(why)
+        | MemberStatus::Refused(why) => Some(why),
+    }
+}
+
+/// The timestamp of the latest command in the log, or 0 if the last entries contain no command.
+async fn newest_write_ms(group: &Group) -> u64 {
+    let Some(last) = group.log.log_state(group.id).last else {
+        return 0;
+    };
+    for count in LAST_ENTRIES {
+        let range = (last.index + 1).saturating_sub(count)..last.index + 1;
+        let read = group.log.entries(group.id, range, 4 << 20, EntryPart::Head);
+        let times = read.await.unwrap_or_default().into_iter();
+        let times = times.filter_map(|one| Some(entry::decode(&one.bytes).ok()?.entry.now_ms));
+        if let Some(newest) = times.max().filter(|newest| *newest > 0) {
+            return newest;
+        }
+    }
+    0
+}
+
+async fn carry_out(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<(), HostError> {
+    let recovered = Recovered {
+        incarnation: plan.incarnation,
+        survivors: plan.survivors.iter().copied().map(NodeId).collect(),
+        next_node: plan.next_node,
+    };
+    let tell = |node: u64, groups: Vec<peer::TakeOver>| {
+        let asked = peer::GoOn {
+            recovered: recovered.to_wire(),
+            groups,
+        };
+        async move {
+            if node == host.identity.node.0 {
+                return go_on(host, asked).await;
+            }
+            let answer = ask(host, node, ask::What::GoOn(asked), GO_ON_TIMEOUT);
+            answer.await.map(drop).map_err(HostError::from)
+        }
+    };
+    let told = plan.survivors.iter().map(|node| tell(*node, Vec::new()));
+    try_join_all(told).await?;
+
+    let (directory, data): (Vec<_>, Vec<_>) = plan
+        .groups
+        .iter()
+        .partition(|one| one.group == GroupId::DIRECTORY.0);
+    let left_on = |one: &RecoveredGroup| wire::LeftOn {
+        group: u32::from(one.group),
+        nodes: one.members.clone(),
+    };
+    match directory.first() {
+        Some(one) => {
+            let entry = wire::GiveUpNodes {
+                members: one.members.clone(),
+                nodes: plan.survivors.clone(),
+                next_node: plan.next_node,
+                groups: plan.groups.iter().map(left_on).collect(),
+            };
+            tell(one.node, vec![take_over_with(one.group, entry)]).await?;
+        }
+        None => change_directory(host, plan).await?,
+    }
+    learn_directory(host).await?;
+    let taken = data.iter().map(|one| {
+        let entry = wire::GiveUpNodes {
+            members: one.members.clone(),
+            ..wire::GiveUpNodes::default()
+        };
+        tell(one.node, vec![take_over_with(one.group, entry)])
+    });
+    try_join_all(taken).await?;
+    tracing::warn!(
+        lost = ?plan.lost,
+        incarnation = plan.incarnation,
+        "the cluster was recovered and continues without the lost nodes"
+    );
+    Ok(())
+}
+
+fn take_over_with(group: u16, entry: wire::GiveUpNodes) -> peer::TakeOver {
+    peer::TakeOver {
+        group: u32::from(group),
+        entry: Some(entry),
+    }
+}
+
+/// Group 0 still has a majority, or has it again: an earlier attempt got that far.
+async fn change_directory(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<(), HostError> {
+    let failed = |error: super::ClusterError| HostError::NotRecovered(error.to_string());
+    for node in &plan.lost {
+        let removed = change_state(&host.router, *node, NodeState::Gone, true).await;
+        removed.map_err(failed)?;
+    }
+    // Only as far as recovery needs: the survivors may be in the middle of a rolling upgrade.
+    let needed = needed_by(&Body::GiveUpNodes(wire::GiveUpNodes::default()));
+    upgrade::raise(host, Some(needed)).await.map_err(failed)?;
+    let directory = host.router.directory()?;
+    let known = directory.query(ClusterState::read).await?;
+    for one in &plan.groups {
+        let placed = known.placements.get(&GroupId(one.group));
+        let placed = placed.cloned().unwrap_or_default();
+        if placed.nodes == one.members {
+            continue;
+        }
+        let placement = row::Placement {
+            nodes: one.members.clone(),
+            epoch: placed.epoch + 1,
+        };
+        let body = Body::PutPlacement(wire::PutPlacement {
+            group: u32::from(one.group),
+            placement: Some(placement),
+        });
+        match directory.propose_idempotent(body).await? {
+            Answer::Done(_) => {}
+            other => return Err(KvError::Unavailable(format!("group 0: {other}")).into()),
+        }
+    }
+    Ok(())
+}
+
+/// Refreshes the cached directory, so that no recovered group requests replicas on lost nodes.
+async fn learn_directory(host: &GroupHost) -> Result<(), HostError> {
+    let deadline = clock::now() + LEAD_TIMEOUT;
+    loop {
+        match host.router.directory()?.query(ClusterState::read).await {
+            Ok(known) => {
+                host.router.cluster_cache.learn(known);
+                return Ok(());
+            }
+            Err(error) if clock::now() >= deadline => return Err(error.into()),
+            Err(_) => clock::sleep(RETRY_DELAY).await,
+        }
+    }
+}
+
+/// Rejects the lost nodes from now on, and takes over these groups.
+pub(crate) async fn go_on(host: &Arc<GroupHost>, asked: peer::GoOn) -> Result<(), HostError> {
+    let recovered = Recovered::of_wire(asked.recovered.as_ref());
+    let needed = needed_by(&Body::GiveUpNodes(wire::GiveUpNodes::default()));
+    let newest = upgrade::keep(host, needed).await?;
+    if newest < needed {
+        let why = format!(
+            "node {} runs a minikv that reads cluster version {newest}, and {needed} is needed; start the newer one there",
+            host.identity.node.0
+        );
+        return Err(HostError::NotRecovered(why));
+    }
+    // While this is held, no replica is added or removed, and no other attempt takes over a group.
+    let _alone = host.listed.lock().await;
+    let told = boots(host)?.give_up(&recovered).await;
+    told.map_err(|error| HostError::NotRecovered(error.to_string()))?;
+    let left = recovered.survivors.iter().map(|node| node.0).collect();
+    for one in asked.groups {
+        let group = u16::try_from(one.group).map(GroupId).ok();
+        let group = group.and_then(|group| host.router.groups.find(group));
+        if let (Some(group), Some(entry)) = (group, one.entry) {
+            take_over(&group, entry, &left).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn take_over(
+    group: &Arc<Group>,
+    entry: wire::GiveUpNodes,
+    left: &BTreeSet<u64>,
+) -> Result<(), HostError> {
+    if is_majority(&voters(group), left) {
+        // An earlier attempt took it over. Its members elect a leader by themselves.
+        return Ok(());
+    }
+    member::stop(group).await;
+    let appended = append(group, entry).await;
+    // Restart even after an error: its log is no worse than before.
+    member::start(group).await?;
+    appended?;
+    let failed = |cause: minikv_cluster::raft::RaftError| HostError::Raft {
+        group: group.id,
+        cause: cause.into(),
+    };
+    let raft = group.raft().ok_or(HostError::NotLeader(group.id))?;
+    raft.campaign().await.map_err(failed)?;
+    raft.wait_until_leader(LEAD_TIMEOUT).await.map_err(failed)
+}
+
+/// See `entries_of_survivors`. Durable when it returns.
+async fn append(group: &Group, entry: wire::GiveUpNodes) -> Result<(), HostError> {
+    let (id, log) = (group.id, &group.log);
+    let members = entry.members.iter().copied().collect();
+    let command = Proposal::new(Body::GiveUpNodes(entry), &[])?.stamp(clock::wall_ms(), None);
+    let state = log.log_state(id);
+    let failed = |cause: std::io::Error| HostError::Raft {
+        group: id,
+        cause: cause.into(),
+    };
+    let last = state.last.map_or(0, |last| last.index);
+    let vote = vote_in_unused_term(state.vote, state.last, group.replica.node).map_err(failed)?;
+    let term = decode_vote(vote.clone()).map_err(failed)?.leader_id.term;
+    let entries = entries_of_survivors(term, last, command, &members).map_err(failed)?;
+    // Save the vote first: a log must not end in a later term than the vote.
+    member::until_written(|ack| log.save_vote(id, vote, ack)).await?;
+    member::until_written(|ack| log.append(id, entries, ack)).await?;
+    Ok(log.sync().await?)
+}

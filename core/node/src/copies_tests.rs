@@ -1,0 +1,354 @@
+//! Replicas of a group on several simulated nodes: the cost of finding and repairing missing
+//! copies, and cleanup after snapshots.
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use minikv_base::env::clock;
+use minikv_base::env::{Env, task};
+use minikv_base::ids::{GroupId, NodeId, PayloadId, VShard};
+use minikv_cluster::group::Group;
+use minikv_cluster::repair::completeness;
+use minikv_cluster::replica::snapshot_receiver;
+use minikv_cluster::store::search::Completeness;
+use minikv_proto::peer;
+use minikv_sim::{Scope, SimDisk, SimNet, run};
+use minikv_storage::log::{Item, LogEntry, LogId};
+
+use super::storage::Storage;
+use super::tests::{get, make_bucket, put};
+use super::{Cluster, Founders, Limits, Node, NodeOptions};
+
+const GROUP: GroupId = GroupId(1);
+/// The term of entries that only one node has.
+const LOST_TERM: u64 = 5;
+
+fn options() -> NodeOptions {
+    NodeOptions {
+        data_groups: 1,
+        limits: Limits {
+            segment_bytes: Some(512 << 10),
+            chunk_bytes: 16 << 10,
+            inline_bytes: 4 << 10,
+            overlay_bytes: 1 << 20,
+            ..Limits::default()
+        },
+        ..NodeOptions::new("/data")
+    }
+}
+
+fn disk(seed: u64) -> SimDisk {
+    let disk = SimDisk::new(seed);
+    disk.plant_dir("/").unwrap();
+    disk
+}
+
+async fn start_founder(this: u64, disk: &SimDisk, net: &SimNet) -> Arc<Node> {
+    let founders = Founders {
+        cluster: 7,
+        this,
+        nodes: vec![1, 2, 3],
+    };
+    let options = NodeOptions {
+        cluster: Some(Cluster::Found(founders)),
+        ..options()
+    };
+    let env = Env {
+        disk: disk.env().disk,
+        net: net.of(this),
+    };
+    Node::start(env, options).await.unwrap()
+}
+
+/// Three nodes that have founded a cluster.
+async fn three_nodes(seed: u64) -> Vec<Arc<Node>> {
+    let net = SimNet::new(seed);
+    let mut nodes = Vec::new();
+    for this in 1..=3 {
+        nodes.push(start_founder(this, &disk(seed + this), &net).await);
+    }
+    until("the cluster is founded", || {
+        nodes.iter().all(|node| node.ready().is_ok())
+    })
+    .await;
+    nodes
+}
+
+fn group(node: &Node) -> Arc<Group> {
+    node.router.groups.get(GROUP).unwrap()
+}
+
+async fn until(what: &str, is_so: impl Fn() -> bool) {
+    let deadline = clock::now() + Duration::from_secs(60);
+    while !is_so() {
+        assert!(clock::now() < deadline, "not within a minute: {what}");
+        clock::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+fn items(node: &Node) -> BTreeSet<Item> {
+    let all = node.store.places.items(None, usize::MAX).unwrap();
+    all.into_iter()
+        .filter(|item| item.group() == GROUP)
+        .collect()
+}
+
+/// Drops the data of `count` objects of one shard on one node, and returns how many rows were read
+/// to repair them. Meanwhile, a leader keeps polling whether that replica is complete.
+async fn rows_read_to_repair(count: usize) -> u64 {
+    let nodes = three_nodes(count as u64).await;
+    let kv = nodes[0].kv();
+    let bucket = make_bucket(&kv, "b").await;
+    let in_one_vshard = (0..)
+        .map(|n| format!("key-{n}"))
+        .filter(|key| VShard::of(bucket.id, key.as_bytes()) == VShard(9));
+    let keys: Vec<String> = in_one_vshard.take(count).collect();
+    for (n, key) in keys.iter().enumerate() {
+        // Inline and in chunks.
+        let len = if n % 2 == 0 { 100 } else { 5000 };
+        put(&kv, &bucket, key, Bytes::from(vec![n as u8; len])).await;
+    }
+    let node = &nodes[2];
+    until("every node has everything", || {
+        let all = items(node);
+        all.len() >= count && nodes.iter().all(|other| items(other) == all)
+    })
+    .await;
+    let (group, all) = (group(node), items(node));
+    // Wait for the search at startup to finish.
+    clock::sleep(Duration::from_secs(10)).await;
+
+    all.iter()
+        .for_each(|item| _ = node.store.places.remove(item).unwrap());
+    group.replica.searches.forget();
+    let before = group.replica.rows_read.load(Ordering::Relaxed);
+    while completeness::for_leader(&group).await.unwrap().index == 0 {
+        clock::sleep(Duration::from_millis(5)).await;
+    }
+    let read = group.replica.rows_read.load(Ordering::Relaxed) - before;
+    assert_eq!(items(node), all);
+    for (n, key) in keys.iter().enumerate().take(4) {
+        assert_eq!(get(&node.kv(), &bucket, key).await[0], n as u8);
+    }
+    read
+}
+
+/// Repair time grows linearly, not quadratically, with the number of lost objects. The same search
+/// tells a leader whether a learner is complete, however often the leader polls.
+#[test]
+fn twice_as_many_missing_objects_cost_about_twice_the_reads() {
+    let read = |count| run(1, async move { rows_read_to_repair(count).await });
+    let (some, twice) = (read(100), read(200));
+    assert!(
+        twice < 3 * some && twice < 200 * 20,
+        "{some} rows for 100 objects, {twice} for 200"
+    );
+}
+
+/// A snapshot from a leader of an earlier term is rejected. Its files are removed without waiting
+/// for the next snapshot.
+#[test]
+fn rejected_snapshot_leaves_no_files() {
+    run(2, async {
+        let nodes = three_nodes(2).await;
+        let kv = nodes[0].kv();
+        let bucket = make_bucket(&kv, "b").await;
+        put(&kv, &bucket, "key", Bytes::from_static(b"value")).await;
+        let leader = nodes
+            .iter()
+            .position(|node| group(node).leads())
+            .expect("the group has a leader");
+        nodes[leader].checkpoint_now().await.unwrap();
+        let offered = group(&nodes[leader]).replica.outgoing_snapshot();
+        let old_vote = peer::RaftVote {
+            term: 0,
+            node: leader as u64 + 1,
+            committed: true,
+        };
+        let offer = offered.offer(old_vote);
+        let member = group(&nodes[(leader + 1) % 3]);
+        let from = NodeId(leader as u64 + 1);
+        let dir = &member.replica.snapshot_dir;
+        let is_there = || match dir.disk.list(&dir.dir) {
+            Ok(_) => true,
+            Err(error) => {
+                assert_eq!(error.kind(), io::ErrorKind::NotFound);
+                false
+            }
+        };
+        let mut was_there = false;
+        let failed = loop {
+            let answer = member.install_for_peer(from, offer.clone()).unwrap();
+            was_there |= is_there();
+            if !answer.failed.is_empty() {
+                break answer.failed;
+            }
+            assert_eq!(answer.vote, None);
+            task::yield_now().await;
+            clock::sleep(Duration::from_micros(50)).await;
+        };
+        assert!(was_there, "it was received: {failed}");
+        until("its files are gone", || !is_there()).await;
+        assert_eq!(get(&kv, &bucket, "key").await, "value");
+    });
+}
+
+/// A snapshot from the leader skips entries that a replica has logged but not applied. A restart
+/// must not index their payloads again: nothing would ever drop them, so their space would leak.
+#[test]
+fn payloads_of_entries_that_a_snapshot_skipped_are_not_kept() {
+    let behind_disk = disk(4);
+    let behind = behind_disk.clone();
+    let skipped = run(3, async move {
+        let ahead = Node::start(disk(3).env(), options()).await.unwrap();
+        let bucket = make_bucket(&ahead.kv(), "b").await;
+        for n in 0..20 {
+            put(&ahead.kv(), &bucket, "key", Bytes::from(vec![n; 900])).await;
+        }
+        ahead.checkpoint_now().await.unwrap();
+        let node = Node::start(behind.env(), options()).await.unwrap();
+        for id in [GroupId::DIRECTORY, GROUP] {
+            let group = node.router.groups.get(id).unwrap();
+            group.raft().unwrap().stop().await;
+            group.set_raft(None);
+        }
+        let replica = &group(&node).replica;
+        let offered = group(&ahead).replica.outgoing_snapshot();
+        let received =
+            snapshot_receiver::receive(replica, &*offered, &offered.export().manifest()).await;
+        let received = received.unwrap();
+        let to = snapshot_receiver::mark_of(&received).unwrap().at.unwrap();
+
+        let ack = || Box::new(|done: Result<(), _>| done.unwrap());
+        let append = |group, indexes: std::ops::RangeInclusive<u64>| {
+            let entry = |index| LogEntry {
+                // From a leader that the other nodes did not follow.
+                id: LogId {
+                    term: LOST_TERM,
+                    node: 9,
+                    index,
+                },
+                bytes: Bytes::from(vec![7; 900]),
+                payload_len: 800,
+                payload_damaged: false,
+            };
+            let entries: Vec<LogEntry> = indexes.map(entry).collect();
+            node.log.append(group, entries, ack()).unwrap();
+        };
+        // An unapplied entry of another group makes the next start replay the log from here.
+        let last = node.log.log_state(GroupId::DIRECTORY).last.unwrap().index;
+        append(GroupId::DIRECTORY, last + 1..=last + 1);
+        let first = node.log.log_state(GROUP).last.unwrap().index + 1;
+        assert!(first < to.index, "{first} comes before {}", to.index);
+        append(GROUP, first..=to.index);
+        replica.install(received).await.unwrap();
+        node.log.purge(GROUP, to, ack()).unwrap();
+        snapshot_receiver::clean_up(replica).await.unwrap();
+        node.log.sync().await.unwrap();
+        first..=to.index
+    });
+    run(4, async move {
+        let storage = Storage::open(&behind_disk.after_kill().env(), &options())
+            .await
+            .unwrap();
+        for index in skipped {
+            let payload = PayloadId {
+                group: GROUP,
+                index,
+                term: LOST_TERM,
+            };
+            let place = storage.store.places.get(&Item::Payload(payload));
+            assert_eq!(place.unwrap(), None, "entry {index}");
+        }
+    });
+}
+
+#[test]
+fn start_searches_the_rows_unless_a_clean_shutdown_found_the_copy_complete() {
+    run(5, async {
+        let (net, mut third_disk) = (SimNet::new(5), disk(3));
+        let first = start_founder(1, &disk(1), &net).await;
+        let _second = start_founder(2, &disk(2), &net).await;
+        let start_third = async |disk: &SimDisk| {
+            let (scope, disk, net) = (Scope::new("node 3"), disk.clone(), net.clone());
+            let node = scope.spawn(async move { start_founder(3, &disk, &net).await });
+            let node = node.await.unwrap();
+            clock::sleep(Duration::from_secs(5)).await;
+            (scope, node)
+        };
+        let has_searched = |node: &Node| {
+            group(node).replica.searches.is_complete_since(0) != Completeness::Unknown
+        };
+        let (mut scope, mut third) = start_third(&third_disk).await;
+        let bucket = make_bucket(&first.kv(), "b").await;
+        for (key, len) in [("inline", 100), ("chunks", 5000)] {
+            put(&first.kv(), &bucket, key, Bytes::from(vec![1; len])).await;
+        }
+        until("it has both", || items(&third) == items(&first)).await;
+        // Whether it shuts down cleanly, and whether it lacks items at that time.
+        for (is_clean, lacks) in [(true, false), (true, false), (false, true), (true, true)] {
+            if lacks {
+                for item in items(&third) {
+                    third.store.places.remove(&item).unwrap();
+                }
+                third.store.checkpoint_places().await.unwrap();
+            }
+            if is_clean {
+                if lacks {
+                    // As an installed snapshot does.
+                    group(&third).replica.searches.forget();
+                }
+                third.shutdown(Duration::from_secs(5)).await;
+            }
+            scope.kill();
+            third_disk = third_disk.after_kill();
+            (scope, third) = start_third(&third_disk).await;
+            assert_eq!(has_searched(&third), lacks, "clean: {is_clean}");
+            assert_eq!(items(&third), items(&first), "clean: {is_clean}");
+        }
+    });
+}
+
+#[test]
+fn snapshot_receiver_keeps_only_the_payloads_of_its_own_log_in_memory() {
+    run(6, async {
+        let ahead = Node::start(disk(6).env(), options()).await.unwrap();
+        let (kv, small) = (ahead.kv(), Bytes::from_static(b"inline"));
+        let bucket = make_bucket(&kv, "b").await;
+        let keys: Vec<String> = (0..600).map(|n| format!("key-{n}")).collect();
+        let puts = keys.iter().map(|key| put(&kv, &bucket, key, small.clone()));
+        futures::future::join_all(puts).await;
+        ahead.checkpoint_now().await.unwrap();
+        let node = Node::start(disk(7).env(), options()).await.unwrap();
+        let member = group(&node);
+        member.raft().unwrap().stop().await;
+        member.set_raft(None);
+        let offered = group(&ahead).replica.outgoing_snapshot();
+        let manifest = offered.export().manifest();
+        // The first attempt is abandoned, as after a leader change.
+        for attempt in 0..2 {
+            let received = snapshot_receiver::receive(&member.replica, &*offered, &manifest);
+            let received = received.await.unwrap();
+            assert_eq!((received.payloads.len(), received._holds.len()), (0, 0));
+            if attempt == 0 {
+                snapshot_receiver::remove_received(&member.replica).unwrap();
+            } else {
+                member.replica.install(received).await.unwrap();
+            }
+        }
+        snapshot_receiver::clean_up(&member.replica).await.unwrap();
+        assert_eq!(items(&node), items(&ahead));
+        for item in items(&node) {
+            let copy = node.store.read_item(item).await.unwrap();
+            assert_eq!(copy, ahead.store.read_item(item).await.unwrap());
+        }
+        let segments = node.store.places.segments();
+        let live: u64 = segments.iter().map(|(_, _, live)| live.items).sum();
+        assert_eq!(live, 600, "the first attempt's copies are garbage");
+    });
+}

@@ -1,0 +1,470 @@
+//! Gateways: processes that serve clients and store nothing. They forward all requests to the
+//! nodes.
+//!
+//! ```text
+//!   gateway ── Greet, to every node, every second ──> it is online, and supports this cluster version
+//!           <── the node's boot, addresses, all gateways; or: stop, for this reason
+//!           ── RPCs for client requests ──> any node
+//! ```
+//! Always true:
+//! * a gateway has no vote, no replica and no row in the directory. Nodes track it only in memory,
+//!   while it sends greetings;
+//! * a node serves it only the RPCs that client requests need: no Raft or membership RPC, no entry
+//!   that changes nodes, placements or credentials, and no secret except the key ring. Nodes send
+//!   it no requests, so they never rely on a response from it;
+//! * a gateway that joined with a revoked token, or cannot read the cluster's format, is not served
+//!   and is told to stop.
+//!
+//! Elsewhere: issuing gateway certificates, and the list of tokens (the server).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_cluster::directory::secrets;
+use minikv_cluster::replica::peers::Peers;
+use minikv_proto::peer::{self, ask, reply};
+use minikv_state::cluster_version::ClusterVersion;
+use minikv_state::entry::{self, Body};
+use parking_lot::{Mutex, RwLock};
+
+use super::Node;
+use super::boot::exchange::BootExchange;
+
+const GREET_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A gateway that has been silent for this long is considered offline.
+const PRESENT_FOR: Duration = Duration::from_secs(5);
+/// After this long, none of its messages can still be in flight.
+const REMEMBERED_FOR: Duration = Duration::from_secs(600);
+
+/// A gateway that is online.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Gateway {
+    pub id: u64,
+    /// The `HOST:PORT` that it advertises for clients.
+    pub address: String,
+    /// The number of the token that it joined with.
+    pub token: u32,
+    /// The newest cluster version that it supports.
+    pub reads: ClusterVersion,
+}
+
+/// The cluster's gateway tokens, by number.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct GatewayTokens {
+    pub valid: BTreeSet<u32>,
+    /// The number of the next token. Lower numbers that are not valid were revoked.
+    pub next: u32,
+}
+
+impl GatewayTokens {
+    /// Exclusive upper bound for token numbers.
+    pub const MAX: u32 = NodeId::MAX_GATEWAY_TOKENS;
+}
+
+/// Why a node does not serve a gateway.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum NotServed {
+    /// A retry may succeed shortly.
+    #[error("this node does not know the gateway yet")]
+    NotKnownYet,
+    #[error(
+        "the token that this gateway joined with was revoked; run `minikv cluster token --role gateway` on a node to create a new one"
+    )]
+    Revoked,
+    #[error(
+        "this gateway supports cluster version {reads}, but the cluster is at version {needed}; run the same minikv release as the nodes"
+    )]
+    TooOld {
+        reads: ClusterVersion,
+        needed: ClusterVersion,
+    },
+    #[error("this request is not allowed from a gateway; send it to a node")]
+    NotForClients,
+}
+
+/// The gateways known to this node. On a gateway: those that nodes have reported.
+#[derive(Default)]
+pub(crate) struct Gateways {
+    /// This gateway's own greeting. `None` on a node.
+    own: Option<peer::Greet>,
+    /// `None`: not read yet.
+    tokens: RwLock<Option<GatewayTokens>>,
+    heard: Mutex<BTreeMap<NodeId, Heard>>,
+}
+
+struct Heard {
+    greet: peer::Greet,
+    at: Instant,
+}
+
+impl Gateways {
+    pub(super) fn new(own: Option<peer::Greet>) -> Gateways {
+        Gateways {
+            own,
+            ..Gateways::default()
+        }
+    }
+
+    pub(super) fn own(&self) -> Option<peer::Greet> {
+        self.own.clone()
+    }
+
+    /// The gateways that are online.
+    pub(crate) fn present(&self) -> Vec<Gateway> {
+        let heard = self.heard.lock();
+        let present = heard
+            .iter()
+            .filter(|(_, heard)| heard.at.elapsed() < PRESENT_FOR);
+        let present = present.map(|(id, heard)| Gateway {
+            id: id.0,
+            address: heard.greet.address.clone(),
+            token: id.gateway_token(),
+            reads: ClusterVersion(heard.greet.newest),
+        });
+        present.collect()
+    }
+
+    fn check(
+        &self,
+        from: NodeId,
+        reads: ClusterVersion,
+        needed: ClusterVersion,
+    ) -> Result<(), NotServed> {
+        let (tokens, token) = (self.tokens.read(), from.gateway_token());
+        let tokens = tokens.as_ref().ok_or(NotServed::NotKnownYet)?;
+        match tokens.valid.contains(&token) {
+            true if reads < needed => Err(NotServed::TooOld { reads, needed }),
+            true => Ok(()),
+            false if token < tokens.next => Err(NotServed::Revoked),
+            // This node may learn of a new token slightly later than others.
+            false => Err(NotServed::NotKnownYet),
+        }
+    }
+
+    /// Records a gateway's greeting.
+    pub(super) fn greeted(
+        &self,
+        from: NodeId,
+        greet: peer::Greet,
+        needed: ClusterVersion,
+    ) -> Result<(), NotServed> {
+        self.check(from, ClusterVersion(greet.newest), needed)?;
+        let at = clock::now();
+        self.heard.lock().insert(from, Heard { greet, at });
+        Ok(())
+    }
+
+    /// Forgets gateways that have been silent for too long, and returns their IDs.
+    pub(super) fn forget_silent(&self) -> Vec<NodeId> {
+        let mut heard = self.heard.lock();
+        let silent = heard.extract_if(.., |_, heard| heard.at.elapsed() > REMEMBERED_FOR);
+        silent.map(|(id, _)| id).collect()
+    }
+
+    /// Checks whether this node serves a gateway's request.
+    pub(super) fn may_ask(
+        &self,
+        from: NodeId,
+        group: GroupId,
+        what: &ask::What,
+        needed: ClusterVersion,
+    ) -> Result<(), NotServed> {
+        let reads = self.heard.lock().get(&from).map(|heard| heard.greet.newest);
+        let reads = reads.ok_or(NotServed::NotKnownYet)?;
+        self.check(from, ClusterVersion(reads), needed)?;
+        match serves_clients(group, what) {
+            true => Ok(()),
+            false => Err(NotServed::NotForClients),
+        }
+    }
+
+    /// On a gateway: records the gateways that a node has reported.
+    fn take(&self, told: Vec<peer::Gateway>) {
+        let at = clock::now();
+        let mut heard = self.heard.lock();
+        for gateway in told {
+            let greet = peer::Greet {
+                address: gateway.address,
+                newest: gateway.newest,
+            };
+            heard.insert(NodeId(gateway.id), Heard { greet, at });
+        }
+        heard.retain(|_, heard| heard.at.elapsed() < PRESENT_FOR);
+    }
+
+    pub(super) fn to_wire(&self) -> Vec<peer::Gateway> {
+        let present = self.present().into_iter();
+        let present = present.map(|gateway| peer::Gateway {
+            id: gateway.id,
+            address: gateway.address,
+            newest: gateway.reads.0,
+        });
+        present.collect()
+    }
+}
+
+/// Whether this RPC is needed to serve client requests.
+fn serves_clients(group: GroupId, what: &ask::What) -> bool {
+    use ask::What;
+    match what {
+        What::Directory(_)
+        | What::Report(_)
+        | What::Touch(_)
+        | What::StoreFrame(_)
+        | What::FetchFrame(_)
+        | What::FetchPayload(_) => true,
+        What::Rows(rows) => group != GroupId::DIRECTORY || !secrets::are_asked_for(rows),
+        What::Propose(propose) => {
+            let decoded = entry::decode(&propose.entry);
+            decoded.is_ok_and(|frame| frame.entry.body.as_ref().is_some_and(is_of_clients))
+        }
+        _ => false,
+    }
+}
+
+/// Whether client requests propose this kind of entry. Excludes entries that only leaders, nodes
+/// and operators propose.
+fn is_of_clients(body: &Body) -> bool {
+    matches!(
+        body,
+        Body::OpenSession(_)
+            | Body::Put(_)
+            | Body::OpenStage(_)
+            | Body::ExtendStage(_)
+            | Body::Abandon(_)
+            | Body::Delete(_)
+            | Body::DeleteVersion(_)
+            | Body::Copy(_)
+            | Body::SetTags(_)
+            | Body::SetLock(_)
+            | Body::Renew(_)
+            // A write that exceeds its quota share triggers a new quota allocation.
+            | Body::SetLimited(_)
+            | Body::Deal(_)
+            | Body::Credit(_)
+            | Body::CreateUpload(_)
+            | Body::ClaimPart(_)
+            | Body::CompleteUpload(_)
+            | Body::AbortUpload(_)
+            | Body::SetFacts(_)
+            | Body::Transact(_)
+            | Body::Pending(_)
+            | Body::Prepare(_)
+            | Body::Commit(_)
+            | Body::Aborted(_)
+            | Body::Finish(_)
+            | Body::DropTxn(_)
+            | Body::CreateBucket(_)
+            | Body::ChangeBucket(_)
+            | Body::FactsConfirmed(_)
+            | Body::PutTenant(_)
+            // The first notification rule or watcher enables the change feed.
+            | Body::KeepChanges(_)
+    )
+}
+
+/// On a gateway: sends periodic greetings to one node for as long as the gateway runs.
+pub(super) async fn keep_greeting(
+    gateways: Arc<Gateways>,
+    own: peer::Greet,
+    boots: Arc<BootExchange>,
+    to: NodeId,
+    peers: Arc<dyn Peers>,
+) {
+    while boots.exclusion().is_none() {
+        let question = ask::What::Greet(own.clone());
+        let answer = peers
+            .ask(to, GroupId::DIRECTORY, question, ANSWER_TIMEOUT)
+            .await;
+        let mut pause = RETRY_DELAY;
+        match answer {
+            Ok(reply::What::Greeted(told)) if !told.refused.is_empty() => {
+                boots.exclude(told.refused);
+            }
+            Ok(reply::What::Greeted(mut told)) => {
+                gateways.take(std::mem::take(&mut told.gateways));
+                match boots.take_greeted(to, &told).await {
+                    Ok(()) => pause = GREET_INTERVAL,
+                    Err(error) => {
+                        tracing::debug!(to = to.0, %error, "cannot use the node's response to the greeting")
+                    }
+                }
+            }
+            Ok(_) => tracing::debug!(to = to.0, "unexpected response type for a greeting"),
+            Err(error) => {
+                tracing::debug!(to = to.0, %error, "the node has not accepted this gateway yet")
+            }
+        }
+        clock::sleep(pause).await;
+    }
+}
+
+impl Node {
+    /// Whether this is a gateway, which stores nothing.
+    pub fn is_gateway(&self) -> bool {
+        self.identity.node.is_gateway()
+    }
+
+    /// The gateways that are online.
+    pub fn gateways(&self) -> Vec<Gateway> {
+        self.host.gateways.present()
+    }
+
+    /// Sets the valid gateway tokens. No gateway is served before the first call.
+    pub fn set_gateway_tokens(&self, tokens: GatewayTokens) {
+        let mut known = self.host.gateways.tokens.write();
+        // Lists can arrive out of order. A newer one has a higher next number, or fewer tokens.
+        let is_older = known.as_ref().is_some_and(|known| {
+            let age = |tokens: &GatewayTokens| (tokens.next, usize::MAX - tokens.valid.len());
+            age(&tokens) < age(known)
+        });
+        if !is_older {
+            *known = Some(tokens);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use bytes::Bytes;
+    use minikv_base::types::SharedSecret;
+    use minikv_proto::entry as wire;
+    use minikv_sim::run;
+    use minikv_state::keys;
+
+    use super::*;
+
+    const V1: ClusterVersion = ClusterVersion(1);
+    const V2: ClusterVersion = ClusterVersion(2);
+
+    fn greet(newest: ClusterVersion) -> peer::Greet {
+        peer::Greet {
+            address: "app-1:9000".to_owned(),
+            newest: newest.0,
+        }
+    }
+
+    fn with_tokens(valid: &[u32], next: u32) -> Gateways {
+        let gateways = Gateways::default();
+        let valid = valid.iter().copied().collect();
+        *gateways.tokens.write() = Some(GatewayTokens { valid, next });
+        gateways
+    }
+
+    /// Gateways come and go without deregistering.
+    #[test]
+    fn gateway_is_online_while_it_sends_greetings() {
+        run(1, async {
+            let (gateways, id) = (with_tokens(&[2], 3), NodeId::of_gateway(2, &[7; 32]));
+            let directory = ask::What::Directory(peer::Directory {});
+            let asks = |needed| gateways.may_ask(id, GroupId(0), &directory, needed);
+            assert_eq!(asks(V1), Err(NotServed::NotKnownYet));
+            gateways.greeted(id, greet(V1), V1).unwrap();
+            assert_eq!(asks(V1), Ok(()));
+            assert_eq!(gateways.present()[0].token, 2);
+            clock::sleep(2 * PRESENT_FOR).await;
+            assert!(gateways.present().is_empty());
+            assert!(gateways.forget_silent().is_empty());
+            clock::sleep(REMEMBERED_FOR).await;
+            assert_eq!(gateways.forget_silent(), [id]);
+        });
+    }
+
+    #[test]
+    fn gateway_with_revoked_token_or_old_build_is_told_to_stop() {
+        run(2, async {
+            let gateways = with_tokens(&[2], 3);
+            let says = |token, reads, needed| {
+                let id = NodeId::of_gateway(token, &[7; 32]);
+                gateways.greeted(id, greet(reads), needed)
+            };
+            assert_eq!(says(1, V1, V1), Err(NotServed::Revoked));
+            assert_eq!(says(3, V1, V1), Err(NotServed::NotKnownYet));
+            assert_eq!(says(2, V2, V1), Ok(()));
+            let (reads, needed) = (V1, V2);
+            let too_old = NotServed::TooOld { reads, needed };
+            assert_eq!(says(2, V1, V2), Err(too_old));
+            let unknown = Gateways::default();
+            let id = NodeId::of_gateway(2, &[7; 32]);
+            let early = unknown.greeted(id, greet(V1), V1);
+            assert_eq!(early, Err(NotServed::NotKnownYet));
+        });
+    }
+
+    /// A leaked gateway token must not grant more than gateway privileges.
+    #[test]
+    fn gateway_cannot_vote_change_the_cluster_or_read_its_ca() {
+        use ask::What;
+        let directory = GroupId::DIRECTORY;
+        let proposes = |body| {
+            let of = wire::Entry {
+                body: Some(body),
+                ..wire::Entry::default()
+            };
+            let entry = entry::encode(of, b"");
+            let propose = peer::Propose {
+                entry,
+                ..peer::Propose::default()
+            };
+            serves_clients(directory, &What::Propose(propose))
+        };
+        assert!(proposes(Body::Put(Default::default())));
+        assert!(proposes(Body::CreateBucket(Default::default())));
+        assert!(proposes(Body::Renew(Default::default())));
+        assert!(proposes(Body::SetLimited(Default::default())));
+        assert!(proposes(Body::Deal(Default::default())));
+        assert!(proposes(Body::Credit(Default::default())));
+        for body in [
+            Body::JoinNode(Default::default()),
+            Body::SetNodeState(Default::default()),
+            Body::PutOpaque(Default::default()),
+            Body::PutCredential(Default::default()),
+            Body::Admit(Default::default()),
+            Body::FoundCluster(Default::default()),
+        ] {
+            assert!(!proposes(body.clone()), "{body:?}");
+        }
+        for what in [
+            What::Vote(Default::default()),
+            What::Append(Default::default()),
+            What::Host(Default::default()),
+            What::Join(Default::default()),
+            What::Boot(Default::default()),
+            What::Install(Default::default()),
+        ] {
+            assert!(!serves_clients(GroupId(1), &what), "{what:?}");
+        }
+
+        let reads = |gets: &[Bytes], scans: &[keys::KeyRange]| {
+            let scans = scans.iter().map(|range| peer::Scan {
+                from: range.from.clone(),
+                to: range.to.clone(),
+                most: 9,
+            });
+            let rows = peer::Rows {
+                gets: gets.to_vec(),
+                scans: scans.collect(),
+                moment: 0,
+            };
+            serves_clients(directory, &What::Rows(rows))
+        };
+        let secret = |name: &str| keys::opaque(secrets::TABLE, name.as_bytes());
+        assert!(reads(
+            &[secret(SharedSecret::KEYRING)],
+            &[keys::credentials()]
+        ));
+        assert!(!reads(&[secret("authority")], &[]));
+        assert!(!reads(&[], &[keys::opaques(secrets::TABLE)]));
+        let everything = keys::KeyRange {
+            from: Bytes::new(),
+            to: Bytes::new(),
+        };
+        assert!(!reads(&[], &[everything]));
+    }
+}

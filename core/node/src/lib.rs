@@ -1,0 +1,89 @@
+//! One node: a data directory, its log, its groups and its background jobs.
+//!
+//! ```text
+//!   start, storage      from a directory to serving groups;  footprint: cleanup after a rejected start
+//!   running, status     the running node: shutdown and status reporting
+//!   complete_copies     what a clean shutdown records, so that the next start need not search all rows
+//!   transport, answers  outgoing and incoming peer RPCs
+//!   gateways            processes that serve clients and store nothing, and the RPCs that they may use
+//!   boot/               the disk's identity, and whether this boot may participate
+//!   cluster/            founding, joining and leaving a cluster; which groups this node hosts
+//!   background/         sweeps, compaction, scrubbing, repair from mirror copies
+//!   upkeep/             operator commands: verify, repair, compact
+//!   backup/             a point-in-time copy of all groups, and restoring from it
+//!   recover             `minikv recover`, on a stopped node
+//!   audit               consistency check for tests: stored data against the rows that reference it
+//! ```
+
+mod answers;
+mod audit;
+mod background;
+pub mod backup;
+mod boot;
+#[cfg(test)]
+mod changes_tests;
+mod cluster;
+#[cfg(test)]
+mod cluster_tests;
+mod complete_copies;
+#[cfg(test)]
+mod copies_tests;
+mod exclusion;
+mod footprint;
+#[cfg(test)]
+mod full_disk_tests;
+mod gateways;
+mod heard;
+#[cfg(test)]
+mod identity_tests;
+#[cfg(test)]
+mod jobs_tests;
+#[cfg(test)]
+mod lifecycle_tests;
+#[cfg(test)]
+mod lost_majority_tests;
+mod options;
+#[cfg(test)]
+mod quota_tests;
+#[cfg(test)]
+mod read_tests;
+mod recover;
+#[cfg(test)]
+mod refused_tests;
+mod running;
+#[cfg(test)]
+mod sim_tests;
+mod start;
+mod start_error;
+mod status;
+mod storage;
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+mod timer_tests;
+#[cfg(test)]
+mod transact_tests;
+mod transport;
+mod twin_file;
+#[cfg(test)]
+mod unlink_tests;
+mod upkeep;
+
+pub use audit::GroupSessions;
+pub use background::ScrubCounts;
+pub use boot::identity::{StoredNode, stored_node};
+pub use cluster::{
+    ClusterError, ClusterNode, DiskOverview, GroupOverview, Handover, Move, NodeOverview, Overview,
+    Rebalance, RecoveredGroup, RecoveryPlan, RecoveryRefused, VersionStatus,
+};
+pub use gateways::{Gateway, GatewayTokens};
+pub use minikv_proto::row::{MemberRole, NodeState};
+pub use minikv_state::cluster_version::ClusterVersion;
+pub use minikv_storage::log::FsyncPolicy;
+pub use options::{Cluster, EngineKind, Founders, Joining, Limits, NodeOptions, Presence};
+pub use recover::{LostEntry, RecoverError, Recovery, recover, recover_all};
+pub use running::Node;
+pub use start::lock;
+pub use start_error::StartError;
+pub use status::{GroupStatus, NodeMetrics, NodeStatus, ReplicaStatus};
+pub use upkeep::{DamageReport, Phase, Upkeep, UpkeepReport};

@@ -1,0 +1,432 @@
+//! Node startup: from a data directory to serving groups.
+//!
+//! ```text
+//!   lock ─ identity ─ boot number ─ peers asked to confirm it ─ location index ─ log recovered ─ engines (newest checkpoints)
+//!     ─ groups (replay, elect) ─ founded, if new ─ ready
+//! ```
+//! Always true:
+//! * nothing is written before the directory is locked and known to belong to this node;
+//! * a rejected start leaves the disk unchanged (`footprint`);
+//! * a group whose vote, last entries or unapplied entries are damaged does not campaign. A single
+//!   voter becomes read-only and reports it; a replica with peers participates again once they have
+//!   repaired it;
+//! * the file `hosted` lists the groups to open. The remains of a removed group are deleted before
+//!   the others open;
+//! * a node does not wait for its peers: it participates at once, and a new cluster is founded in
+//!   the background.
+//!
+//! Elsewhere: log, location index and engines (`storage`).
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use futures::future::join_all;
+use minikv_base::env::disk::{DirLock, Disk};
+use minikv_base::env::{Env, task};
+use minikv_base::ids::NodeId;
+use minikv_cluster::group::checkpoint::{Checkpoints, Pressure};
+use minikv_cluster::group::cluster_cache::ClusterCache;
+use minikv_cluster::group::registry::Registry;
+use minikv_cluster::group::{Group, MemberStatus, damaged_log};
+use minikv_cluster::kv::{Inner, Kv};
+use minikv_cluster::leader::lifecycle::Walker;
+use minikv_cluster::shard::router::Router;
+use minikv_proto::peer;
+use minikv_storage::log::{DamageScope, Log};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::boot::exchange::{self, BootExchange};
+use super::boot::identity::{self, Identity};
+use super::boot::number;
+use super::cluster::hosted_file::{HostedGroups, Hosting};
+use super::cluster::hosting::GroupHost;
+use super::cluster::{founding, group_data};
+use super::footprint::{Footprint, LOCK};
+use super::gateways::Gateways;
+use super::running::{Node, Parts, stop_groups};
+use super::storage::{self, Storage, checkpoint_limits, is_place_of};
+use super::transport::Transport;
+use super::{Cluster, EngineKind, NodeOptions, StartError, background};
+
+/// Starts a node on a thread of its own, because it reads and writes files.
+pub(super) async fn start(env: Env, options: NodeOptions) -> Result<Arc<Node>, StartError> {
+    let started = task::spawn_thread("node-start", open(env, options)).await;
+    started.unwrap_or_else(|error| {
+        Err(StartError::Io {
+            what: "startup was interrupted".to_owned(),
+            cause: io::Error::other(error),
+        })
+    })
+}
+
+/// Creates the data directory and fsyncs its ancestors. Otherwise a power cut could lose the whole
+/// directory, including fsynced files. Runs at every start, because an earlier start may have
+/// crashed before this step.
+pub(super) async fn make_directory(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    disk.create_dir_all(dir)?;
+    for above in dir.ancestors().skip(1) {
+        let above = match above.as_os_str().is_empty() {
+            true => Path::new("."),
+            false => above,
+        };
+        match disk.sync_dir(above).await {
+            // The directory belongs to another user, so its entries already existed.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
+            // EINVAL: the file system cannot fsync directories (procfs, autofs, squashfs). It
+            // stores none of our directory entries.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
+            synced => synced?,
+        }
+    }
+    Ok(())
+}
+
+/// Creates the subdirectories. Call after writing the identity, which must be the first file in a
+/// new directory.
+pub(super) async fn make_inner_directories(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    for inner in ["log", "groups", "places"] {
+        disk.create_dir_all(&dir.join(inner))?;
+    }
+    // Otherwise the log's reserved space could not be written on a full btrfs.
+    if let Err(error) = disk.disable_copy_on_write(&dir.join("log")) {
+        tracing::warn!(%error, "cannot disable copy-on-write for the log; a full disk may stop the server");
+    }
+    disk.sync_dir(dir).await
+}
+
+/// Locks a data directory for this process.
+pub fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn DirLock>, StartError> {
+    disk.lock(&dir.join(LOCK))
+        .map_err(|cause| match cause.kind() {
+            io::ErrorKind::WouldBlock => StartError::InUse {
+                dir: dir.display().to_string(),
+            },
+            _ => StartError::io("lock", dir)(cause),
+        })
+}
+
+/// Resources that are open before the `Node` exists.
+#[derive(Default)]
+struct Begun {
+    lock: Option<Box<dyn DirLock>>,
+    log: Option<Arc<Log>>,
+    groups: Option<Arc<Registry>>,
+}
+
+impl Begun {
+    /// Stops everything that writes to the directory.
+    async fn stop(self) {
+        if let Some(groups) = self.groups {
+            stop_groups(&groups).await;
+        }
+        if let Some(log) = self.log
+            && let Err(error) = log.close().await
+        {
+            tracing::debug!(%error, "the log was not closed cleanly after the failed start");
+        }
+    }
+}
+
+async fn open(env: Env, options: NodeOptions) -> Result<Arc<Node>, StartError> {
+    if options.engine == EngineKind::Rocksdb && !cfg!(feature = "rocksdb") {
+        return Err(StartError::NotBuilt);
+    }
+    let disk = env.disk.clone();
+    let mut footprint = Footprint::before(&*disk, &options.data_dir);
+    let mut begun = Begun::default();
+    let opened = open_directory(env, options, &mut footprint, &mut begun).await;
+    if opened.is_err() {
+        let lock = begun.lock.take();
+        match footprint.is_new() {
+            true => begun.stop().await,
+            // As if the process had been killed: the next start recovers.
+            false => drop(begun),
+        }
+        footprint.remove(&*disk, lock).await;
+    }
+    opened
+}
+
+async fn open_directory(
+    env: Env,
+    options: NodeOptions,
+    footprint: &mut Footprint,
+    begun: &mut Begun,
+) -> Result<Arc<Node>, StartError> {
+    let disk = &*env.disk;
+    let dir = &options.data_dir;
+    make_directory(disk, dir)
+        .await
+        .map_err(StartError::io("create the data directory", dir))?;
+    begun.lock = Some(lock(disk, dir)?);
+    if footprint.locked(disk)? {
+        storage::check_room_for_new(disk, &options)?;
+    }
+    let (cluster, disk_name) = (options.cluster.as_ref(), &options.presence.disk);
+    let (groups, newest) = (options.data_groups, options.newest_version);
+    let opened = identity::open(disk, dir, groups, cluster, disk_name, newest).await?;
+    let identity = opened.identity;
+    // Without its peers, the node would serve stale data.
+    if cluster.is_none() && (!identity.disk.is_empty() || exchange::has_peers(disk, dir)?) {
+        return Err(StartError::InCluster {
+            dir: dir.display().to_string(),
+            node: identity.node.0,
+        });
+    }
+    let made = make_inner_directories(disk, dir).await;
+    made.map_err(StartError::io("create the subdirectories", dir))?;
+    let (boots, boot_repaired) = number::raise(disk, dir, opened.is_new).await?;
+    let boot = boots.boot;
+    // Do this before any slow step: other starting nodes need this node's confirmation.
+    let cluster_cache = Arc::new(ClusterCache::default());
+    let own = identity.node.is_gateway().then(|| peer::Greet {
+        address: options.presence.address.clone(),
+        newest: options.newest_version.0,
+    });
+    let gateways = Arc::new(Gateways::new(own));
+    let transport = match options.cluster.is_some() {
+        true => {
+            footprint.keep();
+            let first = options.first_peers();
+            let founders = first.iter().copied().collect();
+            let boots = BootExchange::open(env.disk.clone(), dir, identity.node, boots, founders)?;
+            let presence = &options.presence;
+            let addresses = boots
+                .set_addresses(&presence.address, &presence.peers)
+                .await;
+            addresses
+                .map_err(|error| StartError::io("write boots", dir)(io::Error::other(error)))?;
+            let (net, cluster, node) = (env.net.clone(), identity.cluster, identity.node);
+            let cluster_cache = cluster_cache.clone();
+            let (gateways, cache) = (gateways.clone(), cluster_cache);
+            let started = Transport::start(net, cluster, node, boots, cache, gateways, first);
+            Some(Arc::new(started))
+        }
+        false => None,
+    };
+    let storage = Arc::new(Storage::open(&env, &options).await?);
+    begun.log = Some(storage.log.clone());
+    for (file, repaired) in [("identity", opened.repaired), ("boot", boot_repaired)] {
+        if let Some(what) = repaired {
+            let what = format!("{file}: {what}; restored from its mirror copy");
+            storage.store.damage.note_repaired(what);
+        }
+    }
+
+    let grown = Arc::new(Notify::new());
+    let pressure = Arc::new(Pressure::new(storage.budget.clone()));
+    let peers = transport.as_ref().map(|transport| transport.peers());
+    let (listed, is_new) = hosted_groups(&storage, &identity, &options).await?;
+    let mut groups = Vec::new();
+    for (id, hosting) in &listed.0 {
+        let Hosting::Hosted { floor, .. } = hosting else {
+            continue;
+        };
+        let group = storage.open_group(*id, &identity, &options, &grown, &pressure, peers.clone());
+        let group = group.await?;
+        group.set_floor(*floor);
+        groups.push(group);
+    }
+    let registry = Arc::new(Registry::new(groups));
+    begun.groups = Some(registry.clone());
+    super::complete_copies::schedule_searches(&storage, &options.data_dir, boot.number, &registry);
+    for damage in &storage.recovered.damage {
+        if let DamageScope::Item(item) = damage.scope
+            && is_place_of(&storage.store, &item, damage)
+            && let Some(group) = registry.find(item.group())
+        {
+            group.replica.repair_queue.push_damaged_item(item);
+        }
+    }
+    // If replicas have ever been added or removed, every group is already formed.
+    let voters = match is_new {
+        true => options.first_voters(identity.node),
+        false => Vec::new(),
+    };
+    let replayed = start_groups(&registry, &storage, &voters).await?;
+    let router = Arc::new(Router::new(
+        registry.clone(),
+        cluster_cache,
+        identity.data_groups,
+    ));
+    let host = Arc::new(GroupHost {
+        storage: storage.clone(),
+        identity: identity.clone(),
+        options: options.clone(),
+        grown: grown.clone(),
+        pressure,
+        peers,
+        boots: transport.as_ref().map(|transport| transport.shared_boots()),
+        router: router.clone(),
+        gateways,
+        listed: tokio::sync::Mutex::new(listed),
+        tasks: Mutex::default(),
+        closed: AtomicBool::new(false),
+        recovering: tokio::sync::Mutex::default(),
+        holds: Arc::default(),
+    });
+    if let Some(transport) = &transport {
+        let service = Arc::new(Arc::downgrade(&host));
+        for group in registry.all() {
+            group.set_others(host.others());
+        }
+        let weak = Arc::downgrade(&host);
+        registry.set_remote_groups(Box::new(move |id| weak.upgrade()?.remote_group(id)));
+        transport.serve(registry.clone(), service);
+    } else {
+        founding::found(&host).await?;
+    }
+    let kv = Kv::new(Inner {
+        router: router.clone(),
+        store: storage.store.clone(),
+        chunk_bytes: options.limits.chunk_bytes,
+        inline_bytes: options.limits.inline_bytes,
+        look_out: Default::default(),
+    });
+    let checkpoints = Arc::new(Checkpoints {
+        registry,
+        store: storage.store.clone(),
+        budget: storage.budget.clone(),
+        limits: checkpoint_limits(&options),
+        grown,
+    });
+    let walker = options.lifecycle.clone().map(Walker::new);
+    let node = Node::new(Parts {
+        env,
+        options,
+        identity,
+        boot,
+        lock: begun.lock.take(),
+        log: storage.log.clone(),
+        store: storage.store.clone(),
+        merger: storage.merger.clone(),
+        router,
+        host,
+        checkpoints,
+        kv,
+        replayed,
+        walker,
+        transport,
+    });
+    background::start(&node);
+    Ok(node)
+}
+
+/// Returns the groups that this node hosts, and whether they are still its initial ones. Deletes
+/// the remaining data of groups that are leaving.
+async fn hosted_groups(
+    storage: &Storage,
+    identity: &Identity,
+    options: &NodeOptions,
+) -> Result<(HostedGroups, bool), StartError> {
+    let dir = &options.data_dir;
+    let read = HostedGroups::read(&*storage.disk, dir).await?;
+    let Some(mut listed) = read else {
+        let first = match &options.cluster {
+            Some(Cluster::Join(_)) => HostedGroups::default(),
+            _ => HostedGroups::of_founder(identity.data_groups),
+        };
+        return Ok((first, true));
+    };
+    let mut any_left = false;
+    for (id, hosting) in &mut listed.0 {
+        if let Hosting::Leaving { vote, acknowledged } = hosting {
+            group_data::delete(storage, dir, *id, vote.clone()).await?;
+            *hosting = Hosting::Left(*acknowledged);
+            any_left = true;
+        }
+    }
+    if any_left {
+        let written = listed.write(&*storage.disk, dir).await;
+        written.map_err(StartError::io("write hosted groups", dir))?;
+    }
+    Ok((listed, false))
+}
+
+/// Starts all groups. Returns how many entries they apply from the log.
+async fn start_groups(
+    registry: &Registry,
+    storage: &Storage,
+    voters: &[NodeId],
+) -> Result<u64, StartError> {
+    let mut replayed = 0;
+    for group in registry.all() {
+        let last = storage
+            .log
+            .log_state(group.id)
+            .last
+            .map_or(0, |at| at.index);
+        replayed += last.saturating_sub(group.replica.applied());
+    }
+    let groups: Vec<_> = registry.all().collect();
+    let groups = groups.iter().map(|group| start_group(group, voters));
+    let started: Result<Vec<()>, StartError> = join_all(groups).await.into_iter().collect();
+    started?;
+    tracing::debug!(
+        replayed,
+        scanned = storage.recovered.scanned,
+        "groups started"
+    );
+    Ok(replayed)
+}
+
+/// Starts a group: it replays its log and elects itself, or participates with its peers. `voters`
+/// is for a group that has never had any.
+pub(super) async fn start_group(group: &Arc<Group>, voters: &[NodeId]) -> Result<(), StartError> {
+    if let Some(why) = damaged_log::reason_not_to_vote(group) {
+        if group.peers.is_some() {
+            // Nothing is replayed: the leader sends everything (`repair::member`).
+            group.set_status(group.status_when_damaged(&why));
+            return Ok(());
+        }
+        // Errors can be ignored: the status below depends on how far the replay got.
+        let _ = damaged_log::apply_undamaged_entries(group).await;
+        let stop = format!(
+            "{why}; stop the server and run `minikv recover --group {}` to see what would be lost",
+            group.id.0
+        );
+        group.set_status(group.status_when_damaged(&stop));
+        return Ok(());
+    }
+    let raft = match group.start_raft().await {
+        // The node's other groups serve while this replica is repaired.
+        Err(error) if group.peers.is_some() => {
+            group.set_status(group.status_when_damaged(error));
+            return Ok(());
+        }
+        raft => raft.map_err(StartError::group(group.id))?,
+    };
+    if voters.first() == Some(&group.replica.node) {
+        let formed = raft.initialize(voters).await;
+        formed.map_err(StartError::group(group.id))?;
+    }
+    group.set_raft(Some(raft.clone()));
+    if group.peers.is_some() {
+        // Do not wait for a leader here: that needs a quorum.
+        group.set_status(MemberStatus::Serving {
+            single_voter: false,
+        });
+        return Ok(());
+    }
+    let asked = raft.campaign().await;
+    asked.map_err(StartError::group(group.id))?;
+    if let Err(error) = raft.wait_until_leader(damaged_log::START_TIMEOUT).await {
+        // An entry cannot be applied, for example because an SSTable is damaged. The group stays
+        // readable.
+        let why = group.replica.stop_reason();
+        let why = why.unwrap_or_else(|| error.to_string());
+        raft.stop().await;
+        group.set_raft(None);
+        group.set_status(group.status_when_damaged(&why));
+        return Ok(());
+    }
+    let term = raft.status().term;
+    group.memory.begin_term(term, group.replica.applied());
+    group.set_status(MemberStatus::Serving {
+        single_voter: raft.status().voters == 1,
+    });
+    Ok(())
+}

@@ -1,0 +1,487 @@
+//! `minikv verify`: finds all damaged or missing data on this node, and reports the affected
+//! objects.
+//!
+//! ```text
+//!   known damage ──┐
+//!   --deep: a pass of the scrubber ──> damaged files, entries, items ──> every row: does it reference one of these, or data with
+//!                                                                        no location here? ──> the object's name
+//! ```
+//! Always true:
+//! * data counts as missing only if a row still references it after the location lookup failed;
+//! * damaged data that no row references is harmless, and is not reported;
+//! * data on the list of missing copies is being fetched, and does not count as damage.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minikv_base::env::task;
+use minikv_base::ids::{BucketId, GroupId, VShard};
+use minikv_base::types::{KvError, Usage};
+use minikv_cluster::group::{Group, MemberStatus};
+use minikv_cluster::store::repair_queue::Named;
+use minikv_cluster::store::{ReadItemError, Store, items_of};
+use minikv_state::keys;
+use minikv_state::read;
+use minikv_storage::engine::{EngineError, View};
+use minikv_storage::log::{Item, Stream};
+
+use super::{DamageReport, MAX_REPORTED, Phase, Run};
+use crate::Node;
+use crate::background::Damaged;
+
+/// Rows that are scanned without yielding.
+const MAX_ROWS: usize = 1024;
+
+/// Something that is damaged or missing.
+pub(super) struct Found {
+    pub subject: Subject,
+    pub what: String,
+    pub object: Option<String>,
+}
+
+pub(super) enum Subject {
+    /// A file, an entry, or an item of a group whose rows could not be scanned.
+    Damaged(Damaged),
+    /// Data that this row references.
+    Content {
+        group: GroupId,
+        row: Bytes,
+        vshard: VShard,
+        named: Named,
+    },
+    /// A log position whose former content is unknown.
+    Spot,
+    /// A log segment that is missing or truncated.
+    Segment(Stream, u32),
+    /// Another missing file of the data directory. Holds the line that reports it.
+    File(String),
+    /// The group does not serve here.
+    Group(GroupId),
+}
+
+/// The findings up to the report limit, and the number of further ones.
+#[derive(Default)]
+pub(super) struct Inspected {
+    pub found: Vec<Found>,
+    pub more: u64,
+    waits: Vec<String>,
+}
+
+/// Items that do not verify, with the reason.
+type DamagedItems = Arc<BTreeMap<Item, String>>;
+
+/// A row that references damaged or missing data.
+struct Suspect {
+    row: Bytes,
+    named: Named,
+    what: String,
+}
+
+struct Page {
+    objects: u64,
+    suspects: Vec<Suspect>,
+    /// `None`: these were the last rows.
+    next: Option<Bytes>,
+}
+
+impl Inspected {
+    fn add(&mut self, found: Found) {
+        match self.found.len() < MAX_REPORTED {
+            true => self.found.push(found),
+            false => self.more += 1,
+        }
+    }
+}
+
+impl Node {
+    pub(super) async fn verify(&self, run: &Run, deep: bool) -> Result<(), KvError> {
+        let inspected = self.inspect(run, deep).await?;
+        let mut damage = Vec::new();
+        for found in inspected.found {
+            // Background work may have repaired it by now.
+            let repaired = self.is_repaired(&found.subject).await;
+            damage.push(DamageReport {
+                what: found.what,
+                object: found.object,
+                repaired,
+                fix: None,
+            });
+        }
+        run.note(|report| report.damage = damage);
+        Ok(())
+    }
+
+    pub(super) async fn inspect(&self, run: &Run, deep: bool) -> Result<Inspected, KvError> {
+        let mut inspected = Inspected::default();
+        self.check_files(usize::MAX).await?;
+        for ((stream, number), what) in self.store.damage.segment_lines() {
+            inspected.add(Found {
+                subject: Subject::Segment(stream, number),
+                what,
+                object: None,
+            });
+        }
+        for what in self.missing_files() {
+            inspected.add(Found {
+                subject: Subject::File(what.clone()),
+                what,
+                object: None,
+            });
+        }
+        let mut damaged = match deep {
+            true => {
+                let progress = |done, total| {
+                    run.progress(Phase::Reading, done, total);
+                    run.note(|report| report.read_bytes = done);
+                };
+                self.scrub_now(progress).await?
+            }
+            false => BTreeMap::new(),
+        };
+        for group in self.router.groups.all() {
+            for bad in group.replica.engine.damage() {
+                let file = Damaged::File(Some(group.id), bad.file);
+                damaged.entry(file).or_insert(bad.what);
+            }
+            if let MemberStatus::ReadOnly(why)
+            | MemberStatus::OutOfService(why)
+            | MemberStatus::Refused(why) = group.status()
+            {
+                inspected.add(Found {
+                    subject: Subject::Group(group.id),
+                    what: format!("{}: {why}", group.id),
+                    object: None,
+                });
+            }
+        }
+        for bad in self.store.places.damage() {
+            let file = Damaged::File(None, bad.file);
+            damaged.entry(file).or_insert(bad.what);
+        }
+        for (item, what) in self.store.damage.known() {
+            match item {
+                Some(item) => _ = damaged.entry(Damaged::Item(item)).or_insert(what),
+                None => inspected.add(Found {
+                    subject: Subject::Spot,
+                    what,
+                    object: None,
+                }),
+            }
+        }
+        let mut items = BTreeMap::new();
+        for (subject, why) in damaged {
+            let what = match &subject {
+                Damaged::File(Some(group), file) => format!("groups/{group}/{file}: {why}"),
+                Damaged::File(None, file) => format!("places/{file}: {why}"),
+                Damaged::Entry(group, index) => format!("entry {index} of {group}'s log: {why}"),
+                Damaged::Item(item) => {
+                    items.insert(*item, why);
+                    continue;
+                }
+            };
+            inspected.add(Found {
+                subject: Subject::Damaged(subject),
+                what,
+                object: None,
+            });
+        }
+        self.compare(run, Arc::new(items), &mut inspected).await;
+        let (more, waits) = (inspected.more, std::mem::take(&mut inspected.waits));
+        run.note(|report| (report.more_damage, report.waits) = (more, waits));
+        Ok(inspected)
+    }
+
+    /// Scans all rows for references to damaged or missing data.
+    async fn compare(&self, run: &Run, items: DamagedItems, inspected: &mut Inspected) {
+        let mut usage = Usage::default();
+        for group in self.router.groups.data() {
+            for (_, row) in read::usages(&*group.replica.view()).unwrap_or_default() {
+                usage.add(&Usage::of_row(&row));
+            }
+        }
+        let mut objects = 0;
+        run.progress(Phase::Comparing, objects, usage.versions);
+        for group in self.router.groups.data() {
+            let mut seen = |more: u64| {
+                objects += more;
+                run.progress(Phase::Comparing, objects, usage.versions);
+                run.note(|report| report.objects = objects);
+            };
+            let compared = self.compare_group(&group, &items, inspected, &mut seen);
+            let Err(error) = compared.await else { continue };
+            // The damaged file is already reported. Without its rows, damaged items cannot be
+            // mapped to objects.
+            tracing::warn!(group = %group.id, %error, "could not check rows against the stored data");
+            for (item, why) in items.iter().filter(|(item, _)| item.group() == group.id) {
+                inspected.add(Found {
+                    subject: Subject::Damaged(Damaged::Item(*item)),
+                    what: why.clone(),
+                    object: None,
+                });
+            }
+        }
+    }
+
+    async fn compare_group(
+        &self,
+        group: &Group,
+        items: &DamagedItems,
+        inspected: &mut Inspected,
+        seen: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<(), EngineError> {
+        let replica = &group.replica;
+        if !is_full_member(group)? {
+            let what = format!("{}: this node's copy is not complete yet", group.id);
+            inspected.waits.push(what);
+            return Ok(());
+        }
+        let awaited = read::missing_count(&*replica.view(), replica.node.0)?;
+        if awaited > 0 {
+            let what = format!("{}: {awaited} copies are being fetched", group.id);
+            inspected.waits.push(what);
+        }
+        let owned = read::vshards(&*replica.view())?;
+        for vshard in owned.into_iter().map(|owned| owned.vshard) {
+            let view: Arc<dyn View> = replica.view().into();
+            let mut next = Some(keys::all_of_vshard(vshard).from);
+            while let Some(from) = next {
+                let (view, store, bad) = (view.clone(), replica.store.clone(), items.clone());
+                let this = replica.node.0;
+                let page = task::blocking(move || look(&*view, &store, this, vshard, from, &bad));
+                let page = page.await?;
+                seen(page.objects);
+                for suspect in page.suspects {
+                    if let Some(found) = self.confirm(group, vshard, suspect, items).await? {
+                        inspected.add(found);
+                    }
+                }
+                next = page.next;
+                task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks again, because the object may have been overwritten or deleted during the lookup.
+    async fn confirm(
+        &self,
+        group: &Group,
+        vshard: VShard,
+        suspect: Suspect,
+        items: &DamagedItems,
+    ) -> Result<Option<Found>, EngineError> {
+        let Suspect { row, named, what } = suspect;
+        let view = group.replica.view();
+        if !names(&*view, vshard, &row, &named)?
+            || faults(
+                &*view,
+                &group.replica.store,
+                group.replica.node.0,
+                &named,
+                items,
+            )?
+            .is_none()
+        {
+            return Ok(None);
+        }
+        let Some((bucket, key)) = read::object_of_row(&*view, vshard, &row)? else {
+            return Ok(None);
+        };
+        drop(view);
+        let object = Some(self.name_of(bucket, &key).await);
+        let group = group.id;
+        let subject = Subject::Content {
+            group,
+            row,
+            vshard,
+            named,
+        };
+        Ok(Some(Found {
+            subject,
+            what,
+            object,
+        }))
+    }
+
+    /// BUCKET/KEY
+    async fn name_of(&self, bucket: BucketId, key: &[u8]) -> String {
+        let key = String::from_utf8_lossy(key);
+        match self.router.bucket_by_id(bucket).await {
+            Ok(Some(bucket)) => format!("{}/{key}", bucket.name),
+            _ => format!("{key} in bucket number {}", bucket.0),
+        }
+    }
+
+    /// Whether the subject is now intact or no longer needed.
+    pub(super) async fn is_repaired(&self, subject: &Subject) -> bool {
+        match subject {
+            Subject::Damaged(Damaged::File(group, file)) => {
+                let damage = match group.map(|group| self.router.groups.find(group)) {
+                    Some(Some(group)) => group.replica.engine.damage(),
+                    Some(None) => return true,
+                    None => self.store.places.damage(),
+                };
+                !damage.iter().any(|bad| bad.file == *file)
+            }
+            Subject::Damaged(Damaged::Entry(group, index)) => {
+                let purged = self.log.log_state(*group).purged;
+                purged.is_some_and(|at| at.index >= *index)
+            }
+            Subject::Damaged(Damaged::Item(item)) => self.reads(*item, true).await,
+            Subject::Spot => !self
+                .store
+                .damage
+                .known()
+                .iter()
+                .any(|(item, _)| item.is_none()),
+            Subject::Segment(stream, number) => {
+                let lost = self.store.damage.segments();
+                !lost.iter().any(|(id, _)| *id == (*stream, *number))
+            }
+            Subject::File(what) => !self.missing_files().contains(what),
+            Subject::Group(group) => match self.router.groups.find(*group) {
+                Some(group) => matches!(group.status(), MemberStatus::Serving { .. }),
+                None => true,
+            },
+            Subject::Content {
+                group,
+                row,
+                vshard,
+                named,
+            } => {
+                let Some(group) = self.router.groups.find(*group) else {
+                    return true;
+                };
+                match names(&*group.replica.view(), *vshard, row, named) {
+                    Ok(true) => {}
+                    Ok(false) => return true,
+                    Err(_) => return false,
+                }
+                for item in items_of_named(named) {
+                    if !self.reads(item, false).await {
+                        return false;
+                    }
+                }
+                true
+            }
+        }
+    }
+
+    async fn reads(&self, item: Item, may_be_absent: bool) -> bool {
+        match self.store.read_item(item).await {
+            Ok(_) => {
+                self.store.damage.note_intact(item);
+                true
+            }
+            Err(ReadItemError::Absent(_)) => may_be_absent,
+            Err(ReadItemError::Other(_)) => false,
+        }
+    }
+}
+
+/// Whether this replica must have all data that its rows reference.
+fn is_full_member(group: &Group) -> Result<bool, EngineError> {
+    if group.peers.is_none() {
+        return Ok(true);
+    }
+    let members = read::members(&*group.replica.view())?;
+    let this = |member: &minikv_proto::row::Member| {
+        member.node == group.replica.node.0
+            && member.role != minikv_proto::row::MemberRole::Learner as i32
+    };
+    Ok(group.floor() == 0 && members.iter().any(this))
+}
+
+/// Scans the next rows of a shard.
+fn look(
+    view: &dyn View,
+    store: &Store,
+    this: u64,
+    vshard: VShard,
+    from: Bytes,
+    items: &BTreeMap<Item, String>,
+) -> Result<Page, EngineError> {
+    let (mut objects, mut suspects) = (0, Vec::new());
+    for (rows, found) in view
+        .scan(&from, &keys::all_of_vshard(vshard).to)
+        .enumerate()
+    {
+        let (key, row) = found?;
+        let named = Named::by_row(vshard, &key, row)?;
+        objects += u64::from(!named.is_empty());
+        for named in named {
+            if let Some(what) = faults(view, store, this, &named, items)? {
+                let row = key.clone();
+                suspects.push(Suspect { row, named, what });
+            }
+        }
+        if rows + 1 == MAX_ROWS {
+            let next = Some(keys::just_after(&key));
+            return Ok(Page {
+                objects,
+                suspects,
+                next,
+            });
+        }
+    }
+    Ok(Page {
+        objects,
+        suspects,
+        next: None,
+    })
+}
+
+fn names(view: &dyn View, vshard: VShard, key: &Bytes, what: &Named) -> Result<bool, EngineError> {
+    match view.get(key)? {
+        Some(row) => Ok(Named::by_row(vshard, key, row)?.contains(what)),
+        None => Ok(false),
+    }
+}
+
+fn items_of_named(named: &Named) -> Vec<Item> {
+    match named {
+        Named::Payload(payload) => vec![Item::Payload(*payload)],
+        Named::Run(run) => items_of(run).collect(),
+    }
+}
+
+/// Describes the first fault in this data, if any, and the number of further ones.
+fn faults(
+    view: &dyn View,
+    store: &Store,
+    this: u64,
+    named: &Named,
+    items: &BTreeMap<Item, String>,
+) -> Result<Option<String>, EngineError> {
+    let (mut first, mut more) = (None, 0);
+    // Chunks that are being fetched; read only if something is missing.
+    let mut awaited = None;
+    for item in items_of_named(named) {
+        let what = match (items.get(&item), store.locate(&item)?) {
+            (Some(why), _) => why.clone(),
+            (None, Some((_, None))) => continue,
+            (None, Some((_, Some(lost)))) => format!("{item}: {lost}"),
+            (None, None) => {
+                if let (Item::Frame { chunk, .. }, Named::Run(run)) = (&item, named) {
+                    let awaited = match &mut awaited {
+                        Some(awaited) => awaited,
+                        none => none.insert(read::chunks_missing_on(view, run.stage, this)?),
+                    };
+                    if awaited.iter().any(|range| range.contains(&chunk.ordinal)) {
+                        continue;
+                    }
+                }
+                format!("{item} is missing")
+            }
+        };
+        match first {
+            None => first = Some(what),
+            Some(_) => more += 1,
+        }
+    }
+    Ok(first.map(|first| match more {
+        0 => first,
+        more => format!("{first}, and {more} more pieces"),
+    }))
+}

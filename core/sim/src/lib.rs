@@ -1,0 +1,13 @@
+//! Simulated disks and networks for deterministic tests. The server does not link this crate.
+//!
+//! Elsewhere: virtual time and the seeded scheduler (`minikv_base::env::sim`, re-exported here). They
+//! are part of `env` because its clock, tasks and randomness are free functions.
+
+mod disk;
+mod net;
+#[cfg(test)]
+mod tests;
+
+pub use disk::{Choice, Crashed, Fate, Fault, Latency, Op, OpKind, SimDisk, Unsynced};
+pub use minikv_base::env::sim::*;
+pub use net::{Delivery, NetworkConditions, SentMessage, SimNet};

@@ -1,0 +1,290 @@
+//! The change feed: one row per change to a group's keys, in the order in which the changes became
+//! visible.
+//!
+//! ```text
+//!   vshard   changes are kept           read by every write anyway: without a feed a write reads nothing extra
+//!   feed     complete from 520, newest 700
+//!   change   520 521 523 523' 530 ... 700     by index of the entry, and by number within it
+//! ```
+//! Always true, from the entry that enables the feed:
+//! * an entry that writes, removes, tags or locks versions adds a row for each; nothing else does;
+//! * a row is keyed by the index of the entry that made the change visible. The version's sequence
+//!   number may be much older, because a transaction takes it when it prepares;
+//! * a change's `before` equals the previous change's `after`, so a reader can prove that it missed
+//!   nothing;
+//! * a key's revisions increase, even when it is deleted and written again;
+//! * the oldest rows are trimmed first, so those from `whole_from` on have no gaps.
+//!
+//! Shards cannot move. A move would require the new group to have a feed first (and to record that
+//! in the shard's row), and a reader to read the old group up to the entry that froze the shard
+//! before reading the first change in the new one.
+//!
+//! Elsewhere: reading (`read::changes`), the client API (`kv::changes`).
+
+use minikv_base::ids::{GroupId, VShard};
+use minikv_base::types::content::Malformed;
+use minikv_proto::{entry as wire, row};
+use row::{ChangeCause, ChangeKind, Uncovered};
+
+use super::answer::Done;
+use super::applying::{Applying, Place, Stop, unsupported};
+use super::entry::Body;
+use super::keys;
+use super::ledger::{damaged, decode};
+
+/// Rows are trimmed once this many exceed the limit.
+const TRIMMED_TOGETHER: u64 = 64;
+/// An entry stops trimming at this many engine operations. The rest of its budget is for its
+/// session.
+const OPERATIONS_PER_ENTRY: u32 = 900;
+
+/// The changes that an entry has made to keys so far.
+pub(super) struct NewChanges {
+    cause: ChangeCause,
+    /// Whether the feed is enabled. `None`: not checked yet.
+    are_kept: Option<bool>,
+    rows: Vec<row::Change>,
+}
+
+impl NewChanges {
+    pub fn of(body: Option<&Body>) -> NewChanges {
+        NewChanges {
+            cause: match body {
+                Some(Body::CompleteUpload(_)) => ChangeCause::Upload,
+                Some(Body::Expire(_) | Body::TimeOut(_)) => ChangeCause::Expiry,
+                _ => ChangeCause::Request,
+            },
+            are_kept: None,
+            rows: Vec::new(),
+        }
+    }
+
+    pub fn clear(&mut self) {
+        self.rows.clear();
+    }
+}
+
+impl Applying<'_> {
+    /// Enables the feed, or changes its settings.
+    pub fn keep_changes(&mut self, keep: &wire::KeepChanges) -> Result<Done, Stop> {
+        if keep.limit == 0 {
+            return Err(Malformed("a feed that keeps nothing").into());
+        }
+        if self.group.id == GroupId::DIRECTORY {
+            return Err(unsupported("a feed of the directory"));
+        }
+        let known: Option<row::Feed> = self.ledger.row(&keys::feed())?;
+        let feed = match known {
+            Some(known) => row::Feed {
+                limit: keep.limit,
+                records_uncovered: known.records_uncovered || keep.record_uncovered,
+                ..known
+            },
+            None => row::Feed {
+                whole_from: self.flag_vshards()?,
+                newest: self.group.index,
+                rows: 0,
+                limit: keep.limit,
+                records_uncovered: keep.record_uncovered,
+            },
+        };
+        self.ledger.put_row(keys::feed(), &feed)?;
+        Ok(Done::Nothing)
+    }
+
+    /// Flags every shard, so that writes record their changes. Returns the index from which the
+    /// feed is complete: 0 for a group without shards, which has had no changes.
+    fn flag_vshards(&mut self) -> Result<u64, Stop> {
+        let vshards = self.ledger.scan(&keys::vshards(), 256)?;
+        let whole_from = match vshards.is_empty() {
+            true => 0,
+            false => self.group.index,
+        };
+        for (key, row) in vshards {
+            let vshard = row::Vshard {
+                changes: true,
+                ..decode(&key, row)?
+            };
+            self.ledger.put_row(key, &vshard)?;
+        }
+        Ok(whole_from)
+    }
+
+    fn keeps_changes(&mut self, vshard: VShard) -> Result<bool, Stop> {
+        if let Some(are_kept) = self.changes.are_kept {
+            return Ok(are_kept);
+        }
+        let vshard: Option<row::Vshard> = self.ledger.row(&keys::vshard(vshard))?;
+        let are_kept = vshard.is_some_and(|vshard| vshard.changes);
+        self.changes.are_kept = Some(are_kept);
+        Ok(are_kept)
+    }
+
+    /// Records that `written` replaces `before` as the newest version.
+    pub fn note_written(
+        &mut self,
+        place: &Place,
+        before: Option<&row::Version>,
+        written: &row::Version,
+    ) -> Result<(), Stop> {
+        if !self.keeps_changes(place.vshard)? {
+            return Ok(());
+        }
+        let kind = match written.delete_marker {
+            true => ChangeKind::Marker,
+            false => ChangeKind::Put,
+        };
+        let mut change = row::Change {
+            before: seq_of(before),
+            ..self.change(place, kind, written)
+        };
+        // An origin proves that every member knows the field.
+        if !place.origin.is_empty() {
+            change.meta = written.meta.clone();
+        }
+        self.changes.rows.push(change);
+        Ok(())
+    }
+
+    /// Records that a version's tags or lock changed.
+    pub fn note_altered(
+        &mut self,
+        place: &Place,
+        kind: ChangeKind,
+        current: &row::Current,
+        altered: &row::Version,
+    ) -> Result<(), Stop> {
+        if !self.keeps_changes(place.vshard)? {
+            return Ok(());
+        }
+        let newest = seq_of(current.version.as_ref());
+        let change = row::Change {
+            before: newest,
+            after: newest,
+            ..self.change(place, kind, altered)
+        };
+        self.changes.rows.push(change);
+        Ok(())
+    }
+
+    /// Records that `gone` was removed permanently. The newest version was `before`, and is now
+    /// `after`.
+    pub fn note_removed(
+        &mut self,
+        place: &Place,
+        before: Option<u64>,
+        after: Option<&row::Version>,
+        gone: &row::Version,
+    ) -> Result<(), Stop> {
+        if !self.keeps_changes(place.vshard)? {
+            return Ok(());
+        }
+        let kind = match place.versioning {
+            row::Versioning::Off => ChangeKind::Delete,
+            row::Versioning::Enabled | row::Versioning::Suspended => ChangeKind::Remove,
+        };
+        let revision = self.next_seq(place.vshard)?;
+        let uncovered = match after.filter(|after| Some(after.seq) != before) {
+            Some(after) if after.delete_marker => Uncovered::Marker,
+            Some(_) => Uncovered::Object,
+            None => Uncovered::Unspecified,
+        };
+        let change = row::Change {
+            revision,
+            uncovered: uncovered as i32,
+            before: before.unwrap_or(0),
+            after: seq_of(after),
+            gone: gone.seq,
+            size: 0,
+            etag: String::new(),
+            ..self.change(place, kind, gone)
+        };
+        self.changes.rows.push(change);
+        Ok(())
+    }
+
+    fn change(&self, place: &Place, kind: ChangeKind, version: &row::Version) -> row::Change {
+        row::Change {
+            bucket: place.bucket.0,
+            key: place.key.clone(),
+            kind: kind as i32,
+            cause: self.changes.cause as i32,
+            revision: version.seq,
+            null: version.null,
+            size: version.size,
+            etag: version.etag.clone(),
+            time_ms: self.now_ms,
+            origin: place.origin.clone(),
+            ..row::Change::default()
+        }
+    }
+
+    /// Adds this entry's changes to the feed, and deletes old rows.
+    pub fn write_changes(&mut self) -> Result<(), Stop> {
+        if self.changes.rows.is_empty() {
+            return Ok(());
+        }
+        let key = keys::feed();
+        let mut feed: row::Feed = self
+            .ledger
+            .row(&key)?
+            .ok_or_else(|| damaged(&key, "the change feed is enabled, but its row is missing"))?;
+        let mut changes = std::mem::take(&mut self.changes.rows);
+        if !feed.records_uncovered {
+            // Members that run an older build do not write the field, and all members must have the same rows.
+            for change in &mut changes {
+                change.set_uncovered(Uncovered::Unspecified);
+            }
+        }
+        for (ordinal, change) in (0..).zip(&changes) {
+            let index = minikv_base::planted!(
+                "change-position-by-sequence",
+                self.index_of(change)?,
+                self.group.index
+            );
+            self.ledger
+                .put_new_row(keys::change(index, ordinal), change)?;
+        }
+        feed.rows += changes.len() as u64;
+        feed.newest = self.group.index;
+        self.trim_feed(&mut feed)?;
+        Ok(self.ledger.put_row(key, &feed)?)
+    }
+
+    fn trim_feed(&mut self, feed: &mut row::Feed) -> Result<(), Stop> {
+        let above = feed.rows.saturating_sub(feed.limit);
+        if above < TRIMMED_TOGETHER {
+            return Ok(());
+        }
+        let operations = OPERATIONS_PER_ENTRY.saturating_sub(self.ledger.operations());
+        // Each row takes two operations: one to find it and one to delete it.
+        let most = above.min(u64::from(operations) / 2);
+        // Some rows of the entry before `whole_from` may remain.
+        let mut oldest = keys::changes_from(feed.whole_from.saturating_sub(1), 0);
+        oldest.to = keys::change(self.group.index, 0);
+        for (key, row) in self.ledger.scan(&oldest, most as usize)? {
+            let (index, _) =
+                keys::parse_change(&key).ok_or_else(|| damaged(&key, "key of a change"))?;
+            self.ledger.delete_found(key, row);
+            feed.whole_from = index + 1;
+            feed.rows = feed.rows.saturating_sub(1);
+        }
+        Ok(())
+    }
+}
+
+/// Returns 0 for no version.
+fn seq_of(version: Option<&row::Version>) -> u64 {
+    version.map_or(0, |version| version.seq)
+}
+
+#[cfg(feature = "planted")]
+impl Applying<'_> {
+    /// For the planted bug: the entry that assigned the change's sequence number.
+    fn index_of(&mut self, change: &row::Change) -> Result<u64, Stop> {
+        let vshard = VShard::of(minikv_base::ids::BucketId(change.bucket), &change.key);
+        let row: Option<row::Vshard> = self.ledger.row(&keys::vshard(vshard))?;
+        let row = row.unwrap_or_default();
+        Ok(row.since_index + ((change.revision - row.seq_base) >> 12))
+    }
+}

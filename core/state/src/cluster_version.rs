@@ -1,0 +1,215 @@
+//! The cluster version: which kinds and fields of entries all nodes of a cluster can read.
+//!
+//! An unknown kind of entry stops a replica, and an unknown field makes its rows diverge. So a new
+//! kind or field is written only after group 0 has committed a version that includes it. By then,
+//! every node has recorded on its disk that no older build may use it (`node::cluster::upgrade`).
+//!
+//! ```text
+//!   version 1   everything that was written before there was a cluster version
+//!   version 2   `GiveUpNodes`
+//!   version 3   users, access keys and policies (`identity`), tenants that are deleted, quotas (`allowance`)
+//!   version 4   `SetTags.replaces`
+//!   version 5   the feed of changes, times to live (`timer`), conditions on a revision (`Conditions.if_match_seq`)
+//!   version 6   changes record what the removal of a version uncovers (`KeepChanges.record_uncovered`)
+//!   version 7   changes record who requested them (`Target.origin`); gateway settings that an older build would ignore
+//! ```
+//! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
+//! `ClusterCache::may_write` before using it.
+//!
+//! Always true: the version of a cluster only rises, and never above what its nodes can read.
+
+use minikv_proto::{entry as wire, row};
+use minikv_storage::engine::{EngineError, View};
+
+use super::entry::Body;
+use super::ledger::decode;
+use super::{identity, keys, read, timer};
+
+/// See the file header.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct ClusterVersion(pub u32);
+
+impl ClusterVersion {
+    /// The version of a cluster that has no version row.
+    pub const FIRST: ClusterVersion = ClusterVersion(1);
+    /// The newest one that this build reads.
+    pub const NEWEST: ClusterVersion = ClusterVersion(7);
+}
+
+impl std::fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Quotas need this version.
+pub const DEALS: ClusterVersion = ClusterVersion(3);
+/// `SetTags.replaces` needs this version.
+pub const REPLACES_TAGS: ClusterVersion = ClusterVersion(4);
+/// The feed of changes needs this version.
+pub const CHANGES: ClusterVersion = ClusterVersion(5);
+/// `Conditions.if_match_seq` needs this version.
+pub const REVISIONS: ClusterVersion = ClusterVersion(5);
+/// Times to live need this version.
+pub const TIMERS: ClusterVersion = ClusterVersion(5);
+/// `KeepChanges.record_uncovered` needs this version.
+pub const UNCOVERED: ClusterVersion = ClusterVersion(6);
+/// `Target.origin` needs this version.
+pub const ORIGINS: ClusterVersion = ClusterVersion(7);
+/// Policies in MinIO's dialect need this version.
+pub const POLICY_DIALECTS: ClusterVersion = ClusterVersion(7);
+/// Sites and notification targets that are restricted to tenants need this version.
+pub const TENANT_DESTINATIONS: ClusterVersion = ClusterVersion(7);
+/// A bucket that blocks encryption types needs this version.
+pub const BLOCKED_ENCRYPTION: ClusterVersion = ClusterVersion(7);
+
+/// The version that a cluster must have before this may be proposed.
+pub fn needed_by(body: &Body) -> ClusterVersion {
+    match body {
+        Body::SetLimited(_) | Body::Deal(_) | Body::Credit(_) => DEALS,
+        Body::GiveUpNodes(_) => ClusterVersion(2),
+        Body::PutOpaque(put) if put.table == u32::from(identity::TABLE) => identity::VERSION,
+        Body::PutCredential(put) if put.identity.is_some() => identity::VERSION,
+        Body::PutTenant(put) if put.delete.is_some() => identity::VERSION,
+        Body::KeepChanges(keep) if keep.record_uncovered => UNCOVERED,
+        Body::KeepChanges(_) => CHANGES,
+        // No build has ever proposed them. The first one that does needs a new version.
+        Body::FreezeVshard(_) | Body::AdoptVshard(_) | Body::DropVshard(_) => {
+            ClusterVersion(ClusterVersion::NEWEST.0 + 1)
+        }
+        body if has_origin(body) => ORIGINS,
+        Body::SetTags(set) if set.replaces.is_some() => REPLACES_TAGS,
+        Body::Renew(_) | Body::TimeOut(_) => TIMERS,
+        body if timer::sets_one(body) => TIMERS,
+        _ if conditions(body).is_some_and(|conditions| conditions.if_match_seq.is_some()) => {
+            REVISIONS
+        }
+        _ => ClusterVersion::FIRST,
+    }
+}
+
+fn has_origin(body: &Body) -> bool {
+    let is_set = |target: &Option<wire::Target>| {
+        target
+            .as_ref()
+            .is_some_and(|target| !target.origin.is_empty())
+    };
+    let in_part = |part: &Option<wire::TxnPart>| {
+        let mut writes = part.iter().flat_map(|part| &part.writes);
+        writes.any(|write| is_set(&write.target))
+    };
+    match body {
+        Body::Put(wire::Put { target, .. })
+        | Body::OpenStage(wire::OpenStage { target, .. })
+        | Body::ExtendStage(wire::ExtendStage { target, .. })
+        | Body::Delete(wire::Delete { target, .. })
+        | Body::DeleteVersion(wire::DeleteVersion { target, .. })
+        | Body::Copy(wire::Copy { target, .. })
+        | Body::SetTags(wire::SetTags { target, .. })
+        | Body::SetLock(wire::SetLock { target, .. })
+        | Body::CreateUpload(wire::CreateUpload { target, .. })
+        | Body::ClaimPart(wire::ClaimPart { target, .. })
+        | Body::CompleteUpload(wire::CompleteUpload { target, .. })
+        | Body::AbortUpload(wire::AbortUpload { target, .. })
+        | Body::Renew(wire::Renew { target, .. }) => is_set(target),
+        Body::Transact(wire::Transact { part, .. })
+        | Body::Prepare(wire::Prepare { part, .. })
+        | Body::Pending(wire::Pending { own: part, .. }) => in_part(part),
+        _ => false,
+    }
+}
+
+/// The conditions of a write. Transaction checks carry their own sequence number.
+fn conditions(body: &Body) -> Option<&wire::Conditions> {
+    match body {
+        Body::Put(put) => put.conditions.as_ref(),
+        Body::OpenStage(open) => open.conditions.as_ref(),
+        Body::Delete(delete) => delete.conditions.as_ref(),
+        Body::DeleteVersion(delete) => delete.conditions.as_ref(),
+        Body::Copy(copy) => copy.conditions.as_ref(),
+        Body::CompleteUpload(complete) => complete.conditions.as_ref(),
+        _ => None,
+    }
+}
+
+/// The directory's table of opaque rows that holds the version.
+pub const TABLE: u8 = 2;
+pub const KEY: &[u8] = b"version";
+
+/// The cluster version as stored in group 0.
+#[derive(Clone, PartialEq, Debug)]
+pub struct VersionRow {
+    pub row: row::ClusterVersion,
+    /// The row's revision, for the next change. 0 if the row does not exist yet.
+    pub revision: u64,
+}
+
+impl VersionRow {
+    pub fn read(view: &dyn View) -> Result<VersionRow, EngineError> {
+        let found = read::opaque(view, TABLE, KEY)?.unwrap_or_default();
+        Ok(VersionRow {
+            row: decode(&keys::opaque(TABLE, KEY), found.value)?,
+            revision: found.revision,
+        })
+    }
+
+    pub fn version(&self) -> ClusterVersion {
+        ClusterVersion(self.row.version).max(ClusterVersion::FIRST)
+    }
+
+    /// Whether the store had this version, which must be 7 or later, when it was created.
+    pub fn was_created_with(&self, version: ClusterVersion) -> bool {
+        ClusterVersion(self.row.initial) >= version
+    }
+
+    /// The version that a node must support to join: the current one, or the target of an upgrade
+    /// in progress.
+    pub fn to_join(&self) -> ClusterVersion {
+        self.version().max(ClusterVersion(self.row.next))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    /// The kinds of version 1, by their numbers in `entry.proto`, and those that `needed_by` names.
+    const OF_VERSION_1: &[std::ops::RangeInclusive<u32>] = &[
+        10..=13,
+        20..=27,
+        29..=34,
+        40..=41,
+        45..=45,
+        50..=50,
+        60..=66,
+        70..=73,
+        75..=75,
+        100..=111,
+    ];
+    const OF_LATER_VERSIONS: &[std::ops::RangeInclusive<u32>] =
+        &[14..=14, 46..=48, 80..=80, 82..=82, 84..=84, 90..=92];
+
+    /// A replica with an older build stops permanently at an unknown kind.
+    #[test]
+    fn every_new_kind_of_entry_waits_for_a_cluster_version() {
+        let proto = include_str!("../../../proto/minikv/entry.proto");
+        let (_, entry) = proto.split_once("message Entry {").expect("an entry");
+        let (_, body) = entry.split_once("oneof body {").expect("its kinds");
+        let (body, _) = body.split_once('}').expect("their end");
+        let number = |line: &str| {
+            line.trim()
+                .split_once(" = ")?
+                .1
+                .strip_suffix(';')?
+                .parse()
+                .ok()
+        };
+        let kinds: BTreeSet<u32> = body.lines().filter_map(number).collect();
+        let known = OF_VERSION_1.iter().chain(OF_LATER_VERSIONS);
+        let known: BTreeSet<u32> = known.cloned().flatten().collect();
+        assert_eq!(
+            kinds, known,
+            "a new kind of entry needs a cluster version: see the file header"
+        );
+    }
+}

@@ -1,0 +1,71 @@
+//! Deletes a key, which may only add a delete marker, or permanently deletes one of its versions.
+
+use minikv_base::ids::VersionId;
+use minikv_base::types::Deleted;
+use minikv_base::types::content::Malformed;
+use minikv_proto::{entry as wire, row};
+
+use super::answer::Done;
+use super::applying::{Applying, Place, Stop};
+use super::conditions;
+use super::version::VersionRef;
+
+impl Applying<'_> {
+    pub fn delete(&mut self, delete: &wire::Delete) -> Result<Done, Stop> {
+        let place = self.place(delete.target.as_ref())?;
+        let current = self.current(&place)?;
+        conditions::check_delete(delete.conditions.as_ref(), current.version.as_ref())?;
+        let existed = current
+            .version
+            .as_ref()
+            .is_some_and(|version| !version.delete_marker);
+        let marker = self.delete_key(&place, current)?;
+        Ok(Done::Deleted(Deleted {
+            marker: marker
+                .as_ref()
+                .map(|marker| VersionId::seal(place.vshard, marker.seq)),
+            marker_is_null: marker.is_some_and(|marker| marker.null),
+            removed_marker: false,
+            existed,
+        }))
+    }
+
+    /// Without versioning, removes the key. Otherwise adds a delete marker, even where there was no object.
+    pub fn delete_key(
+        &mut self,
+        place: &Place,
+        current: row::Current,
+    ) -> Result<Option<row::Version>, Stop> {
+        if place.versioning == row::Versioning::Off {
+            if let Some(gone) = current.version.clone() {
+                self.remove(place, current, gone)?;
+            }
+            return Ok(None);
+        }
+        let marker = self.delete_marker(place, &current)?;
+        self.install(place, current, marker.clone(), 0)?;
+        Ok(Some(marker))
+    }
+
+    pub fn delete_version(&mut self, delete: &wire::DeleteVersion) -> Result<Done, Stop> {
+        let place = self.place(delete.target.as_ref())?;
+        let current = self.current(&place)?;
+        let version = match delete.version.ok_or(Malformed("no version"))? {
+            wire::delete_version::Version::Null(_) => VersionRef::Null,
+            wire::delete_version::Version::Seq(seq) => VersionRef::Seq(seq),
+        };
+        let found = self.find(&place, &current, version)?;
+        conditions::check(delete.conditions.as_ref(), found.as_ref())?;
+        let Some(gone) = found else {
+            return Ok(Done::Deleted(Deleted::default()));
+        };
+        let deleted = Deleted {
+            removed_marker: gone.delete_marker,
+            existed: true,
+            ..Deleted::default()
+        };
+        self.bypass_governance = delete.bypass_governance;
+        self.remove(&place, current, gone)?;
+        Ok(Done::Deleted(deleted))
+    }
+}

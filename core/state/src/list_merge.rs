@@ -1,0 +1,160 @@
+//! Merges the pages of several groups into one page of a bucket.
+//!
+//! Each group lists its own shards. Together they must cover each of the 256 shards exactly once.
+//!
+//! Always true:
+//! * Nothing past the end of a group's page is listed, unless that was its last page: the group may
+//!   have items in between.
+//! * A prefix that several groups roll up is listed once.
+//! * A truncated page is followed by an item, except as described at `MAX_ROUNDS_WHEN_FULL`.
+
+use std::collections::VecDeque;
+
+use minikv_base::ids::VShard;
+use minikv_base::types::{ListItem, ListPage, ListPoint};
+
+use super::list_versions::point_after;
+
+/// How many times the groups are queried for an item after a full page. Each of their pages reads a
+/// bounded number of rows, so a full page that precedes very many delete markers is reported as
+/// truncated without proof.
+const MAX_ROUNDS_WHEN_FULL: u32 = 8;
+
+pub struct Merge {
+    max: usize,
+    versions: bool,
+    groups: Vec<GroupPages>,
+    items: Vec<ListItem>,
+    rounds_when_full: u32,
+}
+
+struct GroupPages {
+    items: VecDeque<ListItem>,
+    /// Where its next page begins. `None`: that was the last one.
+    resume: Option<ListPoint>,
+}
+
+pub enum Next {
+    /// Request more from these groups (numbered from 0), starting at these points, and pass the
+    /// pages to `feed`.
+    Ask(Vec<(usize, ListPoint)>),
+    Page(ListPage),
+}
+
+impl Merge {
+    /// Starts a page of at most `max` items from `groups` groups, beginning at `from`.
+    pub fn new(groups: usize, from: ListPoint, max: usize, versions: bool) -> Merge {
+        let begin = |_| GroupPages {
+            items: VecDeque::new(),
+            resume: Some(from.clone()),
+        };
+        Merge {
+            max: max.max(1),
+            versions,
+            groups: (0..groups).map(begin).collect(),
+            items: Vec::new(),
+            rounds_when_full: 0,
+        }
+    }
+
+    /// Items on the page so far.
+    pub fn item_count(&self) -> usize {
+        self.items.len()
+    }
+
+    /// Takes in a group's next page.
+    pub fn feed(&mut self, group: usize, page: ListPage) {
+        let pages = &mut self.groups[group];
+        pages.items.extend(page.items);
+        pages.resume = if page.truncated { page.resume } else { None };
+    }
+
+    /// Merges as far as the pages allow.
+    pub fn step(&mut self) -> Next {
+        loop {
+            self.drop_listed_prefix();
+            let fronts = self.groups.iter().enumerate();
+            let smallest = fronts
+                .filter_map(|(at, group)| Some((place_of(group.items.front()?), at)))
+                .min();
+            let waiting = |group: &GroupPages| group.items.is_empty() && group.resume.is_some();
+            let asks: Vec<(usize, ListPoint)> = self
+                .groups
+                .iter()
+                .enumerate()
+                .filter(|(_, group)| waiting(group))
+                .filter_map(|(at, group)| Some((at, group.resume.clone()?)))
+                // A group whose next page begins after the next item has nothing before that.
+                .filter(|(_, resume)| {
+                    smallest
+                        .as_ref()
+                        .is_none_or(|(key, _)| *resume.after < **key)
+                })
+                .collect();
+            let smallest = smallest.map(|(_, at)| at);
+            let is_full = self.items.len() == self.max;
+            if is_full && smallest.is_some() {
+                return Next::Page(self.page(true));
+            }
+            if !asks.is_empty() {
+                if is_full {
+                    if self.rounds_when_full == MAX_ROUNDS_WHEN_FULL {
+                        return Next::Page(self.page(true));
+                    }
+                    self.rounds_when_full += 1;
+                }
+                return Next::Ask(asks);
+            }
+            let Some(at) = smallest else {
+                return Next::Page(self.page(false));
+            };
+            self.items.extend(self.groups[at].items.pop_front());
+        }
+    }
+
+    /// Several groups may roll up the prefix that was listed last.
+    fn drop_listed_prefix(&mut self) {
+        let Some(last) = self.items.last() else {
+            return;
+        };
+        for group in &mut self.groups {
+            group.items.pop_front_if(|item| is_same_prefix(last, item));
+        }
+    }
+
+    fn page(&mut self, truncated: bool) -> ListPage {
+        let items = std::mem::take(&mut self.items);
+        let resume = items
+            .last()
+            .filter(|_| truncated)
+            .map(|last| point_after(last, self.versions));
+        ListPage {
+            items,
+            truncated,
+            resume,
+        }
+    }
+}
+
+fn place_of(item: &ListItem) -> &[u8] {
+    match item {
+        ListItem::Version(version) => &version.key,
+        ListItem::Prefix(prefix) => prefix,
+    }
+}
+
+fn is_same_prefix(a: &ListItem, b: &ListItem) -> bool {
+    matches!((a, b), (ListItem::Prefix(a), ListItem::Prefix(b)) if a == b)
+}
+
+/// Whether each shard is owned by exactly one of the groups. If not, the map is changing and the
+/// page must be read again.
+pub fn covers_all(vshards_of_groups: &[Vec<VShard>]) -> bool {
+    let mut all: Vec<VShard> = vshards_of_groups.iter().flatten().copied().collect();
+    all.sort_unstable();
+    all.len() == VShard::COUNT
+        && all
+            .iter()
+            .enumerate()
+            .all(|(at, vshard)| usize::from(vshard.0) == at)
+}

@@ -1,0 +1,328 @@
+//! A participant's part of a transaction across several groups: intents are written, then applied
+//! or removed.
+//!
+//! An intent is stored in its key's row, one per key. It holds everything that the commit needs:
+//! the finished version with its sequence number, its data (this entry's payload, or a stage that
+//! the transaction holds) and its quota reservation. So a commit cannot fail.
+//!
+//! Always true:
+//! * A key with an intent does not change until its transaction is decided.
+//! * A prepared part is finished exactly once. Finishing one that does not exist changes nothing.
+//! * A `prepare` carries a session, so a duplicate that arrives after the end changes nothing.
+//!   Otherwise it would write its intent again while the coordinator's record still says committed,
+//!   and the next request to find it would write an old version over a newer one.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use minikv_base::ids::{BucketId, GroupId, StageId, TxnId, VShard};
+use minikv_base::types::content::Malformed;
+use minikv_base::types::{Refusal, Written};
+use minikv_proto::{entry as wire, row};
+
+use super::answer::{Done, TryAgain};
+use super::applying::{Applying, Place, Stop, intent_of, unsupported, written};
+use super::content::of_row;
+use super::intent::{TxnRef, txn_name};
+use super::keys;
+use super::ledger::{damaged, decode};
+use super::placement::stage_room;
+use super::put::checked;
+use super::transact::{check_part, inline_pieces, mark_shared};
+use super::usage::Delta;
+use super::version::VersionRef;
+
+impl Applying<'_> {
+    pub fn prepare(&mut self, prepare: &wire::Prepare) -> Result<Done, Stop> {
+        if self.command.is_none() {
+            return Err(unsupported("a prepare without a session"));
+        }
+        let txn = TxnRef::of_row(prepare.txn.as_ref().ok_or(Malformed("no transaction"))?)?;
+        if self.ledger.get(&keys::prepared(txn.id))?.is_some() {
+            return Ok(Done::Nothing);
+        }
+        let part = prepare.part.as_ref().ok_or(Malformed("no part"))?;
+        Ok(Done::Transacted(self.prepare_part(&txn, part)?))
+    }
+
+    /// Writes the intents of one part. Returns the versions that its writes will create.
+    pub fn prepare_part(
+        &mut self,
+        txn: &TxnRef,
+        part: &wire::TxnPart,
+    ) -> Result<Vec<Option<Written>>, Stop> {
+        check_part(part)?;
+        for (number, check) in part.checks.iter().enumerate() {
+            self.check(number, check)?;
+        }
+        let pieces = inline_pieces(part);
+        self.share_payload(pieces)?;
+        let mut keys_held: BTreeSet<(u64, Bytes)> = BTreeSet::new();
+        let mut answers = Vec::with_capacity(part.writes.len());
+        for write in &part.writes {
+            let place = self.place(write.target.as_ref())?;
+            let current = self.current(&place)?;
+            let intended = match write.kind.as_ref().ok_or(Malformed("no write"))? {
+                wire::write::Kind::Put(put) => {
+                    row::intent::Write::Put(self.intended_put(&place, &current, put, txn, pieces)?)
+                }
+                wire::write::Kind::Delete(_) if place.versioning == row::Versioning::Off => {
+                    row::intent::Write::Remove(true)
+                }
+                wire::write::Kind::Delete(_) => {
+                    row::intent::Write::Put(self.delete_marker(&place, &current)?)
+                }
+            };
+            answers.push(match &intended {
+                row::intent::Write::Put(version) => Some(written(&place, version)),
+                row::intent::Write::Remove(_) => None,
+            });
+            let ttl_ms = match &write.kind {
+                Some(wire::write::Kind::Put(put)) => {
+                    put.version.as_ref().map_or(0, |new| new.ttl_ms)
+                }
+                _ => 0,
+            };
+            self.lay_intent(&place, current, txn, Some(intended), ttl_ms)?;
+            keys_held.insert((place.bucket.0, place.key));
+        }
+        for check in &part.checks {
+            let target = check.target.as_ref().ok_or(Malformed("no target"))?;
+            if keys_held.insert((target.bucket, target.key.clone())) {
+                let place = self.place(Some(target))?;
+                let current = self.current(&place)?;
+                self.lay_intent(&place, current, txn, None, 0)?;
+            }
+        }
+        if part.close_bucket != 0 {
+            self.prepare_close(BucketId(part.close_bucket), part.close_with_uploads, txn)?;
+        }
+        let prepared = row::Prepared {
+            txn: Some(txn.to_row()),
+            keys: keys_held
+                .into_iter()
+                .map(|(bucket, key)| row::KeyName { bucket, key })
+                .collect(),
+            close_bucket: part.close_bucket,
+            prepared_ms: self.now_ms,
+        };
+        self.ledger.put_row(keys::prepared(txn.id), &prepared)?;
+        Ok(answers)
+    }
+
+    fn lay_intent(
+        &mut self,
+        place: &Place,
+        mut current: row::Current,
+        txn: &TxnRef,
+        write: Option<row::intent::Write>,
+        ttl_ms: u64,
+    ) -> Result<(), Stop> {
+        current.intent = Some(row::Intent {
+            txn: Some(txn.to_row()),
+            write,
+            ttl_ms,
+            origin: place.origin.clone(),
+        });
+        self.put_current(place, &current)?;
+        self.bucket_or_new(place.bucket)?.intents += 1;
+        Ok(())
+    }
+
+    /// The version that a commit will install. Its data and quota are reserved from now on.
+    fn intended_put(
+        &mut self,
+        place: &Place,
+        current: &row::Current,
+        put: &wire::WritePut,
+        txn: &TxnRef,
+        pieces: u32,
+    ) -> Result<row::Version, Stop> {
+        let new = checked(put.version.as_ref())?;
+        let mut version = self.next_version(place, current)?;
+        self.describe(place, &mut version, new, new.lock)?;
+        match put
+            .content
+            .as_ref()
+            .and_then(|content| content.kind.as_ref())
+        {
+            Some(wire::new_content::Kind::Staged(staged)) => {
+                let (id, mut stage) = self.claimable_stage(place, staged, b"")?;
+                version.content = Some(self.claimed_content(place, id, staged, new.size)?);
+                stage.held_by = Some(txn_name(txn.id));
+                if stage.reserved < new.size {
+                    self.charge(
+                        place.bucket,
+                        Delta::reserve((new.size - stage.reserved) as i64, 0),
+                    )?;
+                    stage.reserved = new.size;
+                }
+                self.ledger.put_row(keys::stage(place.vshard, id), &stage)?;
+            }
+            _ => {
+                version.content = self.take_content(place, put.content.as_ref(), new.size, b"")?;
+                mark_shared(&mut version, pieces);
+                self.charge(place.bucket, Delta::reserve(new.size as i64, 1))?;
+            }
+        }
+        Ok(version)
+    }
+
+    /// Applies the intents of a prepared part, or removes them.
+    pub fn finish_part(&mut self, id: TxnId, committed: bool) -> Result<(), Stop> {
+        let key = keys::prepared(id);
+        let Some(prepared) = self.ledger.row::<row::Prepared>(&key)? else {
+            return Ok(());
+        };
+        self.charges.must_fit = true;
+        for held in &prepared.keys {
+            let bucket = BucketId(held.bucket);
+            let mut place = Place {
+                vshard: VShard::of(bucket, &held.key),
+                bucket,
+                key: held.key.clone(),
+                // Not used: the version was made when the part was prepared.
+                versioning: row::Versioning::Off,
+                lock: None,
+                origin: Bytes::new(),
+            };
+            let mut current = self.current_row(&place)?;
+            if intent_of(&place, &current)?.is_none_or(|txn| txn.id != id) {
+                return Err(damaged(&place.current(), "a prepared key without its intent").into());
+            }
+            let intent = current.intent.take().unwrap_or_default();
+            place.origin = intent.origin;
+            match intent.write {
+                Some(row::intent::Write::Put(version)) => {
+                    let ttl_ms = intent.ttl_ms;
+                    self.finish_put(&place, current, version, ttl_ms, committed)?;
+                }
+                Some(row::intent::Write::Remove(_)) if committed => {
+                    match self.find(&place, &current, VersionRef::Null)? {
+                        Some(gone) => {
+                            self.put_current(&place, &current)?;
+                            self.remove(&place, current, gone)?;
+                        }
+                        None => self.put_current(&place, &current)?,
+                    }
+                }
+                _ => self.put_current(&place, &current)?,
+            }
+            let row = self.bucket_or_new(bucket)?;
+            row.intents = row.intents.saturating_sub(1);
+        }
+        if prepared.close_bucket != 0 {
+            self.finish_close(BucketId(prepared.close_bucket), committed)?;
+        }
+        Ok(self.ledger.delete(key)?)
+    }
+
+    fn finish_put(
+        &mut self,
+        place: &Place,
+        current: row::Current,
+        version: row::Version,
+        ttl_ms: u64,
+        committed: bool,
+    ) -> Result<(), Stop> {
+        let chunks = match version
+            .content
+            .as_ref()
+            .and_then(|content| content.kind.as_ref())
+        {
+            Some(row::content::Kind::Chunks(run)) => {
+                Some(of_row(StageId::of_row(run.stage.as_ref()))?)
+            }
+            _ => None,
+        };
+        if chunks.is_none() && !version.delete_marker {
+            self.charge(place.bucket, Delta::reserve(-(version.size as i64), -1))?;
+        }
+        if !committed {
+            self.put_current(place, &current)?;
+            return match (chunks, &version.content) {
+                (Some(_), Some(content)) => self.unhold_stage(place, content),
+                _ => self.drop_content(place.vshard, version.content),
+            };
+        }
+        if let Some(id) = chunks {
+            let key = keys::stage(place.vshard, id);
+            let stage: Option<row::Stage> = self.ledger.row(&key)?;
+            let stage = stage.ok_or_else(|| damaged(&key, "a held stage is gone"))?;
+            self.charge(place.bucket, stage_room(&stage, -1))?;
+            self.ledger.delete(key)?;
+        }
+        self.install(place, current, version, ttl_ms)
+    }
+
+    // ---- DeleteBucket ----
+
+    /// The bucket must be empty in this group. From now on nothing is written to it until the decision.
+    ///
+    /// Open uploads need not end here: after the decision their parts and Complete find no bucket,
+    /// and the leader expires them.
+    fn prepare_close(
+        &mut self,
+        id: BucketId,
+        with_uploads: bool,
+        txn: &TxnRef,
+    ) -> Result<(), Stop> {
+        if self.group.id == GroupId::DIRECTORY {
+            return self.prepare_close_name(id, txn);
+        }
+        let Some(row) = self.bucket(id)?.filter(|row| row.facts.is_some()).cloned() else {
+            return Err(TryAgain::FactsBehind(id).into());
+        };
+        if row.facts.is_some_and(|facts| facts.gone) {
+            return Err(Refusal::NoSuchBucket.into());
+        }
+        if let Some(other) = &row.closing {
+            return Err(TryAgain::Blocked(of_row(TxnRef::of_row(other))?).into());
+        }
+        if row.intents > 0 {
+            // An undecided transaction may put an object into the bucket.
+            return Err(match self.holder_of(id)? {
+                Some(other) => TryAgain::Blocked(other).into(),
+                None => TryAgain::NotYet.into(),
+            });
+        }
+        let usage = row.usage.unwrap_or_default();
+        let uploads = if with_uploads { 0 } else { usage.uploads };
+        let is_empty = minikv_base::planted!(
+            "bucket-delete-without-prepare-check",
+            true,
+            usage.versions + usage.markers + uploads == 0
+        );
+        if !is_empty {
+            return Err(Refusal::BucketNotEmpty.into());
+        }
+        self.bucket_or_new(id)?.closing = Some(txn.to_row());
+        Ok(())
+    }
+
+    fn finish_close(&mut self, id: BucketId, committed: bool) -> Result<(), Stop> {
+        if self.group.id == GroupId::DIRECTORY {
+            return self.finish_close_name(id, committed);
+        }
+        let row = self.bucket_or_new(id)?;
+        row.closing = None;
+        if committed && let Some(facts) = &mut row.facts {
+            facts.gone = true;
+            facts.epoch += 1;
+        }
+        Ok(())
+    }
+
+    /// A transaction that holds a key of this bucket.
+    fn holder_of(&mut self, bucket: BucketId) -> Result<Option<TxnRef>, Stop> {
+        for (key, row) in self.ledger.scan(&keys::prepareds(), 500)? {
+            let prepared: row::Prepared = decode(&key, row)?;
+            if prepared.keys.iter().any(|held| held.bucket == bucket.0) {
+                return Ok(Some(of_row(TxnRef::of_row(
+                    &prepared.txn.unwrap_or_default(),
+                ))?));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,52 @@
+//! Writes a new version of a key: the whole of a small PUT, the last step of a large one.
+
+use minikv_base::types::content::Malformed;
+use minikv_proto::entry as wire;
+
+use super::answer::Done;
+use super::applying::{Applying, Stop, written};
+use super::conditions;
+use super::timer::check_ttl;
+
+/// The maximum metadata size of a version or upload, in bytes.
+pub(super) const MAX_META: usize = 16 << 10;
+/// In bytes: ten of the longest tags that S3 allows.
+pub(super) const MAX_TAGS: usize = 16 << 10;
+/// The maximum size of an object or reservation: 64 TiB. Sums of many still fit into 64 bits.
+pub(super) const MAX_SIZE: u64 = 1 << 46;
+
+impl Applying<'_> {
+    pub fn put(&mut self, put: &wire::Put) -> Result<Done, Stop> {
+        let place = self.place(put.target.as_ref())?;
+        let current = self.current(&place)?;
+        conditions::check(put.conditions.as_ref(), current.version.as_ref())?;
+        let new = checked(put.version.as_ref())?;
+        let mut version = self.next_version(&place, &current)?;
+        version.content = self.take_content(&place, put.content.as_ref(), new.size, b"")?;
+        self.describe(&place, &mut version, new, new.lock)?;
+        let answer = Done::Written(written(&place, &version));
+        self.install(&place, current, version, new.ttl_ms)?;
+        Ok(answer)
+    }
+}
+
+/// The gateway's description of a version, if it is within the limits.
+pub(super) fn checked(version: Option<&wire::NewVersion>) -> Result<&wire::NewVersion, Malformed> {
+    let version = version.ok_or(Malformed("no version"))?;
+    check_ttl(version.ttl_ms)?;
+    let too_large = version.meta.len() > MAX_META
+        || version.tags.len() > MAX_TAGS
+        || version.etag.len() > 128
+        || version.size > MAX_SIZE;
+    if too_large {
+        return Err(Malformed("version too large"));
+    }
+    Ok(version)
+}
+
+pub(super) fn describe(version: &mut minikv_proto::row::Version, new: &wire::NewVersion) {
+    version.etag = new.etag.clone();
+    version.size = new.size;
+    version.meta = new.meta.clone();
+    version.tags = new.tags.clone();
+}

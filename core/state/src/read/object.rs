@@ -1,0 +1,173 @@
+//! The versions of a key, as readers see them while transactions are in progress.
+
+use bytes::Bytes;
+use minikv_base::ids::{BucketId, VShard, VersionId};
+use minikv_base::types::content::{Content, Malformed};
+use minikv_base::types::{Lock, NewVersion, Version, VersionSelector};
+use minikv_proto::row;
+use minikv_storage::engine::{EngineError, View};
+
+use super::{Decisions, Lookup, row, rows, sound};
+use crate::intent::{TxnRef, TxnState};
+use crate::keys;
+use crate::timer::ttl_of_row;
+
+/// `ttl_ms` is the TTL of the key's newest version.
+pub(crate) fn version_of_row(
+    vshard: VShard,
+    bucket: BucketId,
+    key: Bytes,
+    version: row::Version,
+    is_latest: bool,
+    ttl_ms: u64,
+) -> Result<Version, Malformed> {
+    let content = Content::of_row(version.content.as_ref())?;
+    Ok(Version {
+        bucket,
+        key,
+        id: VersionId::seal(vshard, version.seq),
+        is_null: version.null,
+        is_latest,
+        is_delete_marker: version.delete_marker,
+        modified_ms: version.modified_ms,
+        new: NewVersion {
+            etag: version.etag,
+            size: version.size,
+            meta: version.meta,
+            tags: version.tags,
+            lock: Lock::of_row(version.lock.as_ref())?,
+            ttl: ttl_of_row(if is_latest { ttl_ms } else { 0 }),
+        },
+        parts: content.part_count(),
+        content,
+    })
+}
+
+/// The visible state of a key.
+pub(crate) struct Visible {
+    /// Newest first: the newest version, and the one before it if a committed intent has not been applied yet.
+    pub newest: Vec<row::Version>,
+    /// The TTL of the newest version, or 0 for no TTL.
+    pub ttl_ms: u64,
+    /// An older version that a committed intent has replaced.
+    pub replaced_seq: Option<u64>,
+    /// Sequence of the null version, if it is among the older ones. Otherwise 0.
+    pub null_seq: u64,
+}
+
+/// The visible state of a `current` row. For an undecided transaction, the reader sees the old
+/// value.
+pub(crate) fn visible(
+    row_key: &[u8],
+    current: row::Current,
+    decisions: &Decisions,
+) -> Result<Lookup<Visible>, EngineError> {
+    let mut seen = Visible {
+        newest: Vec::new(),
+        ttl_ms: current.timer.map_or(0, |timer| timer.ttl_ms),
+        replaced_seq: None,
+        null_seq: current.null_seq,
+    };
+    let mut former = current.version;
+    if let Some(intent) = current.intent
+        && let Some(write) = intent.write
+    {
+        let txn = sound(row_key, TxnRef::of_row(&intent.txn.unwrap_or_default()))?;
+        match (decisions.get(&txn.id), write) {
+            (None, _) => return Ok(Lookup::Undecided(vec![txn])),
+            (Some(TxnState::Pending | TxnState::Aborted), _) => {}
+            (Some(TxnState::Committed), row::intent::Write::Put(version)) => {
+                seen.ttl_ms = intent.ttl_ms;
+                if version.null {
+                    former = former.filter(|former| !former.null);
+                    seen.replaced_seq = (current.null_seq != 0).then_some(current.null_seq);
+                    seen.null_seq = 0;
+                }
+                seen.newest.push(version);
+            }
+            (Some(TxnState::Committed), row::intent::Write::Remove(_)) => {
+                former = former.filter(|former| !former.null);
+                if former.is_none() {
+                    seen.ttl_ms = 0;
+                }
+                seen.replaced_seq = (current.null_seq != 0).then_some(current.null_seq);
+                seen.null_seq = 0;
+            }
+        }
+    }
+    seen.newest.extend(former);
+    Ok(Lookup::Known(seen))
+}
+
+/// A version of a key, which may be a delete marker. `None` if it does not exist.
+pub fn version(
+    view: &dyn View,
+    bucket: BucketId,
+    key: &Bytes,
+    which: &VersionSelector,
+    decisions: &Decisions,
+) -> Result<Lookup<Option<Version>>, EngineError> {
+    let vshard = VShard::of(bucket, key);
+    let row_key = keys::current(vshard, bucket, key);
+    let current: row::Current = row(view, &row_key)?.unwrap_or_default();
+    let mut seen = match visible(&row_key, current, decisions)? {
+        Lookup::Undecided(txns) => return Ok(Lookup::Undecided(txns)),
+        Lookup::Known(seen) => seen,
+    };
+    if *which == VersionSelector::Current && !seen.newest.is_empty() {
+        let newest = seen.newest.swap_remove(0);
+        let version = version_of_row(vshard, bucket, key.clone(), newest, true, seen.ttl_ms);
+        return Ok(Lookup::Known(Some(sound(&row_key, version)?)));
+    }
+    let older = |seq: u64| -> Result<Option<row::Version>, EngineError> {
+        if seq == 0 || Some(seq) == seen.replaced_seq {
+            return Ok(None);
+        }
+        row(view, &keys::older(vshard, bucket, key, seq))
+    };
+    let latest = match seen.newest.first() {
+        Some(newest) => Some(newest.clone()),
+        // A key has older versions but no newest one only while a committed removal has not been applied.
+        None => newest_older(view, vshard, bucket, key, seen.replaced_seq)?,
+    };
+    let found = match which {
+        VersionSelector::Current => latest.clone(),
+        VersionSelector::Null => match seen.newest.iter().find(|version| version.null) {
+            Some(null) => Some(null.clone()),
+            None => older(seen.null_seq)?,
+        },
+        VersionSelector::Id(id) => match id.open(vshard) {
+            None => None,
+            Some(seq) => match seen.newest.iter().find(|version| version.seq == seq) {
+                Some(version) => Some(version.clone()),
+                None => older(seq)?,
+            },
+        },
+    };
+    let Some(found) = found else {
+        return Ok(Lookup::Known(None));
+    };
+    let is_latest = latest.is_some_and(|latest| latest.seq == found.seq);
+    let version = sound(
+        &row_key,
+        version_of_row(vshard, bucket, key.clone(), found, is_latest, seen.ttl_ms),
+    )?;
+    Ok(Lookup::Known(Some(version)))
+}
+
+fn newest_older(
+    view: &dyn View,
+    vshard: VShard,
+    bucket: BucketId,
+    key: &[u8],
+    except: Option<u64>,
+) -> Result<Option<row::Version>, EngineError> {
+    let range = keys::olders_of_key(vshard, bucket, key);
+    for version in rows(view, range, |_, version: row::Version| Some(version)).take(2) {
+        let version = version?;
+        if Some(version.seq) != except {
+            return Ok(Some(version));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,99 @@
+//! Rewrites the rows of a backup for a new single-node cluster. Pure.
+//!
+//! Always true:
+//! * objects, buckets, users and quotas are unchanged, byte for byte;
+//! * nothing refers to a node of the old cluster, and none of its certificates or tokens grants
+//!   access;
+//! * IDs, revisions and feed tokens that the old cluster issued after the backup are not issued
+//!   again.
+
+use bytes::Bytes;
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_base::types::SharedSecret;
+use minikv_proto::row;
+use minikv_storage::engine::EngineError;
+use prost::Message;
+
+use super::forming::{COUNTER_JUMP, SEQ_JUMP};
+use super::keys::{self, KeyRange};
+use super::ledger::decode;
+
+pub struct NewCluster {
+    pub id: u128,
+    pub node: NodeId,
+    pub now_ms: u64,
+}
+
+impl NewCluster {
+    /// Rewrites a row. `None` drops it.
+    pub fn row(&self, key: &Bytes, row: Bytes) -> Result<Option<Bytes>, EngineError> {
+        let is_in = |range: KeyRange| range.from <= key && *key < range.to;
+        if key[..] < keys::GROUP_SPACE.to_be_bytes()[..] {
+            return Ok(Some(row));
+        }
+        let keyring = keys::opaque(SharedSecret::TABLE, SharedSecret::KEYRING.as_bytes());
+        let is_of_old_nodes = is_in(keys::nodes())
+            || is_in(keys::all_missing_copies())
+            || is_in(keys::missing_counts())
+            || (is_in(keys::opaques(SharedSecret::TABLE)) && *key != keyring);
+        if is_of_old_nodes {
+            Ok(None)
+        } else if *key == keys::the_group() {
+            changed(key, row, |group: &mut row::Group| group.incarnation += 1)
+        } else if is_in(keys::vshards()) {
+            changed(key, row, |of: &mut row::Vshard| of.seq_base += SEQ_JUMP)
+        } else if *key == keys::members() {
+            changed(key, row, |all: &mut row::Members| {
+                all.members = vec![row::Member {
+                    node: self.node.0,
+                    role: row::MemberRole::Member as i32,
+                    since_index: 1,
+                }];
+            })
+        } else if *key == keys::cluster() {
+            changed(key, row, |cluster: &mut row::Cluster| {
+                cluster.id = Bytes::copy_from_slice(&self.id.to_be_bytes());
+            })
+        } else if *key == keys::counters() {
+            changed(key, row, |next: &mut row::Counters| {
+                next.bucket += COUNTER_JUMP;
+                next.tenant += COUNTER_JUMP;
+            })
+        } else if *key == keys::identity() {
+            changed(key, row, |of: &mut row::Identity| {
+                of.revision += COUNTER_JUMP
+            })
+        } else if is_in(keys::placements()) {
+            changed(key, row, |of: &mut row::Placement| {
+                of.nodes = vec![self.node.0]
+            })
+        } else {
+            Ok(Some(row))
+        }
+    }
+
+    /// The additional rows that a group gets.
+    pub fn own_rows(&self, group: GroupId) -> Vec<(Bytes, Option<Bytes>)> {
+        if group != GroupId::DIRECTORY {
+            return Vec::new();
+        }
+        let node = row::Node {
+            id: self.node.0,
+            weight: 1,
+            incarnation: 1,
+            joined_ms: self.now_ms,
+            ..row::Node::default()
+        };
+        vec![(keys::node(node.id), Some(node.encode_to_vec().into()))]
+    }
+}
+
+fn changed<M: Message + Default>(
+    key: &Bytes,
+    row: Bytes,
+    change: impl FnOnce(&mut M),
+) -> Result<Option<Bytes>, EngineError> {
+    let mut message = decode(key, row)?;
+    change(&mut message);
+    Ok(Some(message.encode_to_vec().into()))
+}

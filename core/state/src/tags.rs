@@ -1,0 +1,69 @@
+//! Tags may change while the version stays the same.
+//!
+//! Always true: the version's data, ETag, time and ID do not change. The tags go to the version
+//! that is newest (or specified) when the entry is applied, so an overwrite in flight cannot get
+//! the tags meant for its predecessor. A partial update includes the tags that it read; if they
+//! have changed since, nothing happens.
+
+use minikv_base::types::Refusal;
+use minikv_base::types::content::Malformed;
+use minikv_proto::{entry as wire, row};
+
+use super::answer::Done;
+use super::applying::{Applying, Place, Stop, written};
+use super::keys;
+use super::put::MAX_TAGS;
+use super::version::VersionRef;
+
+impl Applying<'_> {
+    pub fn set_tags(&mut self, set: &wire::SetTags) -> Result<Done, Stop> {
+        if set.tags.len() > MAX_TAGS {
+            return Err(Malformed("tags too large").into());
+        }
+        let place = self.place(set.target.as_ref())?;
+        let current = self.current(&place)?;
+        let named = set.version.map(|version| match version {
+            wire::set_tags::Version::Null(_) => VersionRef::Null,
+            wire::set_tags::Version::Seq(seq) => VersionRef::Seq(seq),
+        });
+        let found = self.find_object(&place, &current, named)?;
+        if set
+            .replaces
+            .as_ref()
+            .is_some_and(|tags| *tags != found.tags)
+        {
+            return Err(Refusal::PreconditionFailed.into());
+        }
+        let tagged = row::Version {
+            tags: set.tags.clone(),
+            ..found
+        };
+        let answer = Done::Written(written(&place, &tagged));
+        self.note_altered(&place, row::ChangeKind::Tags, &current, &tagged)?;
+        self.put_back(&place, current, tagged)?;
+        Ok(answer)
+    }
+
+    /// Writes a changed version back to where `find` found it.
+    pub fn put_back(
+        &mut self,
+        place: &Place,
+        mut current: row::Current,
+        version: row::Version,
+    ) -> Result<(), Stop> {
+        match current
+            .version
+            .as_mut()
+            .filter(|newest| newest.seq == version.seq)
+        {
+            Some(newest) => {
+                *newest = version;
+                self.put_current(place, &current)
+            }
+            None => Ok(self.ledger.put_row(
+                keys::older(place.vshard, place.bucket, &place.key, version.seq),
+                &version,
+            )?),
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! The versions of a key: the newest and the null version, and how writes replace and deletes
+//! expose versions.
+//!
+//! ```text
+//!   current row   newest version, null_seq, intent
+//!   older rows    the other versions, newest first
+//! ```
+//! Always true:
+//! * Sequence numbers decrease along the older rows, and the newest version has the highest.
+//! * A key has at most one null version. It is either the newest version or the older one at
+//!   `null_seq`.
+//! * Last-Modified never decreases from one version of a key to the next.
+
+use minikv_base::types::Refusal;
+use minikv_proto::row;
+
+use super::applying::{Applying, Place, Stop};
+use super::keys;
+use super::ledger::{damaged, decode};
+use super::usage::Delta;
+
+/// Identifies a version of a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum VersionRef {
+    Null,
+    Seq(u64),
+}
+
+impl VersionRef {
+    fn matches(self, version: &row::Version) -> bool {
+        match self {
+            VersionRef::Null => version.null,
+            VersionRef::Seq(seq) => version.seq == seq,
+        }
+    }
+}
+
+impl Applying<'_> {
+    /// A version that will follow `current`, still without content.
+    pub fn next_version(
+        &mut self,
+        place: &Place,
+        current: &row::Current,
+    ) -> Result<row::Version, Stop> {
+        let previous_ms = current
+            .version
+            .as_ref()
+            .map_or(0, |version| version.modified_ms);
+        Ok(row::Version {
+            seq: self.next_seq(place.vshard)?,
+            null: place.versioning != row::Versioning::Enabled,
+            modified_ms: self.now_ms.max(previous_ms),
+            ..row::Version::default()
+        })
+    }
+
+    pub fn delete_marker(
+        &mut self,
+        place: &Place,
+        current: &row::Current,
+    ) -> Result<row::Version, Stop> {
+        Ok(row::Version {
+            delete_marker: true,
+            ..self.next_version(place, current)?
+        })
+    }
+
+    /// Makes `new` the newest version, with a TTL of `ttl_ms` (0 for none). A null version replaces
+    /// the existing null version; all other versions are kept.
+    pub fn install(
+        &mut self,
+        place: &Place,
+        mut current: row::Current,
+        new: row::Version,
+        ttl_ms: u64,
+    ) -> Result<(), Stop> {
+        self.note_written(place, current.version.as_ref(), &new)?;
+        self.replace_timer(place, &mut current, ttl_ms)?;
+        self.charge(
+            place.bucket,
+            Delta::version(&new, 1)
+                + Delta::newest(current.version.as_ref(), Some(&new))
+                + Delta::hiding(current.version.as_ref(), &new),
+        )?;
+        let newest = minikv_base::planted!(
+            "version-order-by-clock",
+            self.newest_by_clock(&mut current, new),
+            new
+        );
+        if newest.null && current.null_seq != 0 {
+            let replaced = self.take_older(place, current.null_seq)?;
+            self.drop_version(place, replaced)?;
+            current.null_seq = 0;
+        }
+        match current.version.take() {
+            Some(replaced) if newest.null && replaced.null => self.drop_version(place, replaced)?,
+            Some(former) => {
+                assert!(
+                    former.seq < newest.seq,
+                    "versions of a key must be installed in sequence order"
+                );
+                if former.null {
+                    current.null_seq = former.seq;
+                }
+                self.ledger.put_row(
+                    keys::older(place.vshard, place.bucket, &place.key, former.seq),
+                    &former,
+                )?;
+            }
+            None => {}
+        }
+        current.version = Some(newest);
+        self.put_current(place, &current)
+    }
+
+    pub fn find(
+        &mut self,
+        place: &Place,
+        current: &row::Current,
+        which: VersionRef,
+    ) -> Result<Option<row::Version>, Stop> {
+        if let Some(version) = current
+            .version
+            .as_ref()
+            .filter(|version| which.matches(version))
+        {
+            return Ok(Some(version.clone()));
+        }
+        let seq = match which {
+            VersionRef::Null if current.null_seq == 0 => return Ok(None),
+            VersionRef::Null => current.null_seq,
+            VersionRef::Seq(seq) => seq,
+        };
+        Ok(self
+            .ledger
+            .row(&keys::older(place.vshard, place.bucket, &place.key, seq))?)
+    }
+
+    /// Finds the object that a command modifies: the newest version, or the specified one. A delete
+    /// marker is rejected; the gateway then reads the key again to give its client the details.
+    pub fn find_object(
+        &mut self,
+        place: &Place,
+        current: &row::Current,
+        which: Option<VersionRef>,
+    ) -> Result<row::Version, Stop> {
+        let found = match which {
+            None => current.version.clone().ok_or(Refusal::NoSuchKey)?,
+            Some(which) => self
+                .find(place, current, which)?
+                .ok_or(Refusal::NoSuchVersion)?,
+        };
+        if found.delete_marker {
+            return Err(Refusal::NoSuchVersion.into());
+        }
+        Ok(found)
+    }
+
+    /// Removes a version returned by `find`. If it was the newest, the next older version becomes
+    /// the newest.
+    pub fn remove(
+        &mut self,
+        place: &Place,
+        mut current: row::Current,
+        gone: row::Version,
+    ) -> Result<(), Stop> {
+        let before = current.version.as_ref().map(|version| version.seq);
+        let was_newest = current
+            .version
+            .as_ref()
+            .is_some_and(|version| version.seq == gone.seq);
+        if was_newest {
+            self.replace_timer(place, &mut current, 0)?;
+            current.version = self.newest_older(place)?;
+            if let Some(uncovered) = &current.version {
+                self.ledger.delete(keys::older(
+                    place.vshard,
+                    place.bucket,
+                    &place.key,
+                    uncovered.seq,
+                ))?;
+                if uncovered.null {
+                    current.null_seq = 0;
+                }
+            }
+            self.charge(
+                place.bucket,
+                Delta::newest(Some(&gone), current.version.as_ref()),
+            )?;
+            self.put_current(place, &current)?;
+        } else {
+            self.ledger.delete(keys::older(
+                place.vshard,
+                place.bucket,
+                &place.key,
+                gone.seq,
+            ))?;
+            if gone.null {
+                current.null_seq = 0;
+                self.put_current(place, &current)?;
+            }
+        }
+        self.note_removed(place, before, current.version.as_ref(), &gone)?;
+        self.drop_version(place, gone)
+    }
+
+    fn newest_older(&mut self, place: &Place) -> Result<Option<row::Version>, Stop> {
+        let range = keys::olders_of_key(place.vshard, place.bucket, &place.key);
+        match self.ledger.scan(&range, 1)?.pop() {
+            Some((key, row)) => Ok(Some(decode(&key, row)?)),
+            None => Ok(None),
+        }
+    }
+
+    fn take_older(&mut self, place: &Place, seq: u64) -> Result<row::Version, Stop> {
+        let key = keys::older(place.vshard, place.bucket, &place.key, seq);
+        let version = self
+            .ledger
+            .row(&key)?
+            .ok_or_else(|| damaged(&key, "the null version is missing"))?;
+        self.ledger.delete(key)?;
+        Ok(version)
+    }
+
+    /// Releases the content and usage of a version that is no longer in any row. Every removed
+    /// version passes through here, so this is where object lock is enforced.
+    fn drop_version(&mut self, place: &Place, gone: row::Version) -> Result<(), Stop> {
+        self.check_lock(&gone)?;
+        self.charge(place.bucket, Delta::version(&gone, -1))?;
+        self.drop_content(place.vshard, gone.content)
+    }
+}
+
+#[cfg(feature = "planted")]
+impl Applying<'_> {
+    /// The planted bug: the version with the later time becomes the newest.
+    fn newest_by_clock(&self, current: &mut row::Current, mut new: row::Version) -> row::Version {
+        if let Some(former) = &mut current.version
+            && self.now_ms < former.modified_ms
+        {
+            std::mem::swap(&mut former.seq, &mut new.seq);
+            std::mem::swap(former, &mut new);
+        }
+        new
+    }
+}

@@ -1,0 +1,403 @@
+//! An engine that reads from sled or RocksDB. It uses minikv's memtable and checkpoints, and reads
+//! the database instead of the SSTables ([why](../../../../docs/decisions/sled-and-rocksdb.md)).
+//!
+//! ```text
+//!   write ──> memtable ──checkpoint──> SSTable + manifest (durable) ──then──> table (same rows) ──> memtable frees its layers
+//!   read  ──> memtable, then table; SSTables are read only to load a table
+//! ```
+//! The memtable applies changes and the applied mark as one batch, and the table advances from one
+//! checkpoint to the next. So the database needs no snapshots (sled has none), and anything it
+//! loses is still in the SSTables.
+//!
+//! Always true:
+//! * a layer enters the table only after the manifest covers its rows, and leaves the memtable only
+//!   when all of it is in the table;
+//! * a reader never sees a layer in the table that is newer than the reader: a layer's rows stay in
+//!   the memtable until every earlier view and scan has ended;
+//! * a checkpoint captures a single point in time, as in `native`.
+//!
+//! Elsewhere: the readers' view (`database_view`), whether a table is usable at startup (`table`),
+//! checkpoint files (`run_store`).
+
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::{Mutex, RwLock};
+
+use super::budget::{BudgetShare, OverlayBudget};
+use super::damage::{DamagedFile, RepairedFile};
+use super::database_view::DatabaseView;
+use super::digest::row_hash;
+use super::export::Export;
+use super::incoming::ReceivedCheckpoint;
+use super::manifest::{Manifest, StoreKind};
+use super::merge::Merger;
+use super::merged::{Merged, Source};
+use super::overlay::{Moment, Overlay};
+use super::repair::ScrubPosition;
+use super::row::Row;
+use super::run_set::RunSet;
+use super::run_store::{BytesWritten, RunStore, StoreOptions};
+use super::table::{Database, Table};
+use super::table_directory;
+use super::{
+    Batch, BeforeDurable, CheckpointInfo, Engine, EngineError, RowIter, View, on_env_thread,
+};
+
+#[derive(Clone, Debug)]
+pub struct DatabaseOptions {
+    /// A directory on the real disk. Nothing else is stored there, and all of it may be removed.
+    pub dir: PathBuf,
+    pub cache_bytes: usize,
+}
+
+/// One group's rows, in a database.
+pub struct DatabaseEngine<D>(Arc<Inner<D>>);
+
+impl<D> Clone for DatabaseEngine<D> {
+    fn clone(&self) -> Self {
+        DatabaseEngine(self.0.clone())
+    }
+}
+
+struct Inner<D> {
+    store: Arc<RunStore>,
+    database: DatabaseOptions,
+    state: RwLock<State<D>>,
+    budget: BudgetShare,
+    merger: Arc<Merger>,
+    /// One batch or freeze at a time.
+    writing: Mutex<()>,
+    /// Serializes checkpoints and installs. Holds the number of the newest durable freeze.
+    covered: tokio::sync::Mutex<u64>,
+}
+
+struct State<D> {
+    overlay: Overlay,
+    /// An error if an install could not create the table. Reads return it until the next start has created one.
+    table: Result<Arc<Table<D>>, EngineError>,
+    /// Every view and scan holds the epoch in which it began. Each freeze ends an epoch.
+    read_epoch: Arc<()>,
+    /// Earlier epochs that may still have readers, each with the number of the freeze that ended
+    /// it.
+    past_epochs: Vec<(u64, Weak<()>)>,
+}
+
+impl<D: Database> DatabaseEngine<D> {
+    /// Opens the newest checkpoint and rebuilds the database if it does not match. This blocks, so
+    /// call it on an env thread.
+    pub async fn open(
+        options: StoreOptions,
+        budget: Arc<OverlayBudget>,
+        merger: Arc<Merger>,
+        database: DatabaseOptions,
+    ) -> Result<DatabaseEngine<D>, EngineError> {
+        let store = RunStore::open(options, StoreKind::Rows).await?;
+        let set = store.set();
+        let table = table_directory::open::<D>(&database, &set)?;
+        tracing::debug!(engine = D::NAME, dir = %database.dir.display(), rows = table.rows_loaded(), "database opened");
+        Ok(DatabaseEngine(Arc::new(Inner {
+            store,
+            database,
+            state: RwLock::new(State {
+                overlay: empty_overlay(&set),
+                table: Ok(Arc::new(table)),
+                read_epoch: Arc::default(),
+                past_epochs: Vec::new(),
+            }),
+            budget: BudgetShare::new(budget),
+            merger,
+            writing: Mutex::new(()),
+            covered: tokio::sync::Mutex::new(0),
+        })))
+    }
+
+    pub fn store(&self) -> &Arc<RunStore> {
+        &self.0.store
+    }
+
+    /// Rows and tombstones loaded into the database since it was opened.
+    pub fn rows_loaded(&self) -> u64 {
+        let state = self.0.state.read();
+        state.table.as_ref().map_or(0, |table| table.rows_loaded())
+    }
+
+    fn current_view(&self) -> DatabaseView<D> {
+        let state = self.0.state.read();
+        DatabaseView {
+            overlay: state.overlay.clone(),
+            table: state.table.clone(),
+            read_epoch: state.read_epoch.clone(),
+        }
+    }
+}
+
+/// The memtable immediately after a checkpoint.
+fn empty_overlay(set: &RunSet) -> Overlay {
+    Overlay {
+        applied: set.manifest().applied.clone(),
+        digest: set.manifest().digest,
+        ..Overlay::default()
+    }
+}
+
+impl<D: Database> Inner<D> {
+    /// How a batch changes the digest; reads the rows that it replaces.
+    fn digest_delta(&self, batch: &Batch) -> Result<u128, EngineError> {
+        let mut within = std::collections::BTreeMap::new();
+        let mut moved = 0u128;
+        for (key, new) in &batch.changes {
+            let hash = |row: &[u8]| row_hash(key, row);
+            let new = new.as_deref().map_or(0, hash);
+            let old = match within.insert(key, new) {
+                Some(before) => before,
+                None => self.get(key)?.as_deref().map_or(0, hash),
+            };
+            moved = moved.wrapping_add(new).wrapping_sub(old);
+        }
+        Ok(moved)
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let table = {
+            let state = self.state.read();
+            if let Some(row) = state.overlay.find(key) {
+                return Ok(row.map(Bytes::copy_from_slice));
+            }
+            state.table.clone()?
+        };
+        table.get(key)
+    }
+
+    fn write(&self, batch: Batch) -> Result<(), EngineError> {
+        let _guard = self.writing.lock();
+        let moved = match batch.digest_delta {
+            Some(given) => given,
+            None => self.digest_delta(&batch)?,
+        };
+        let mut scratch = Vec::new();
+        let mut state = self.state.write();
+        for (key, row) in &batch.changes {
+            let row = Row::new(key, row.as_deref(), &mut scratch);
+            state.overlay.newest.insert(row);
+        }
+        state.overlay.digest = state.overlay.digest.wrapping_add(moved);
+        if batch.applied.is_some() {
+            state.overlay.applied = batch.applied;
+        }
+        self.budget.set(state.overlay.bytes());
+        Ok(())
+    }
+
+    fn freeze(&self) -> Moment {
+        let _guard = self.writing.lock();
+        let mut state = self.state.write();
+        let moment = state.overlay.freeze();
+        let ended = std::mem::take(&mut state.read_epoch);
+        state
+            .past_epochs
+            .push((moment.number, Arc::downgrade(&ended)));
+        moment
+    }
+
+    async fn checkpoint(
+        &self,
+        moment: Moment,
+        before: Option<BeforeDurable>,
+    ) -> Result<CheckpointInfo, EngineError> {
+        let mut covered = self.covered.lock().await;
+        if *covered >= moment.number {
+            return Ok(self.store.set().info());
+        }
+        if let Some(before) = before {
+            before().await?;
+        }
+        self.follow_merges(*covered)?;
+        let layers = self.state.read().overlay.layers_up_to(moment.number);
+        let fresh = layers.iter().filter(|layer| layer.moment > *covered);
+        let sources = fresh.map(|layer| Source::Tree(layer.tree.seek(&[])));
+        let below = !self.store.set().runs().is_empty();
+        let mut rows = Merged::new(sources.collect(), &[], below);
+        let run = self.store.write_run(&mut rows, None).await?;
+        drop(rows);
+        let set = self.store.set();
+        let known = set.manifest();
+        if run.is_some() || known.applied != moment.applied || known.digest != moment.digest {
+            let change = |manifest: &mut Manifest| {
+                manifest.runs.splice(0..0, run);
+                manifest.applied = moment.applied;
+                manifest.digest = moment.digest;
+            };
+            self.store.switch(change, RunStore::publish).await?;
+        }
+        *covered = moment.number;
+        drop(layers);
+        self.move_to_table(moment.number)?;
+        self.merger.ask(&self.store);
+        Ok(self.store.set().info())
+    }
+
+    /// Before a checkpoint adds an SSTable, an up-to-date table records the names of the current,
+    /// merged SSTables. After a crash, only the new SSTable then has to be loaded.
+    fn follow_merges(&self, covered: u64) -> Result<(), EngineError> {
+        let (waiting, table) = {
+            let state = self.state.read();
+            let waiting = !state.overlay.layers_up_to(covered).is_empty();
+            (waiting, state.table.clone()?)
+        };
+        match waiting {
+            true => Ok(()),
+            false => table.adopt_merged_runs(&self.store.set()),
+        }
+    }
+
+    /// Moves durable layers into the table, unless an older reader is still active.
+    fn move_to_table(&self, covered: u64) -> Result<(), EngineError> {
+        let (layers, table) = {
+            let mut state = self.state.write();
+            state
+                .past_epochs
+                .retain(|(_, read_epoch)| read_epoch.strong_count() > 0);
+            if state
+                .past_epochs
+                .iter()
+                .any(|(moment, _)| *moment <= covered)
+            {
+                return Ok(());
+            }
+            let layers = state.overlay.layers_up_to(covered);
+            (layers, state.table.clone()?)
+        };
+        if layers.is_empty() {
+            return Ok(());
+        }
+        let sources = layers
+            .iter()
+            .map(|layer| Source::Tree(layer.tree.seek(&[])));
+        let mut rows = Merged::new(sources.collect(), &[], true);
+        table.load(&mut rows, &self.store.set())?;
+        drop((rows, layers));
+        let gone = {
+            let mut state = self.state.write();
+            let gone = state.overlay.drop_layers(covered);
+            self.budget.set(state.overlay.bytes());
+            gone
+        };
+        drop(gone);
+        Ok(())
+    }
+
+    async fn install(&self, prepared: ReceivedCheckpoint) -> Result<CheckpointInfo, EngineError> {
+        let mut covered = self.covered.lock().await;
+        let mut replaced = None;
+        let publish = |slot: &RwLock<Arc<RunSet>>, set: Arc<RunSet>| {
+            // Readers keep the old table; the next start removes it.
+            let table = table_directory::create_next(&self.database, &set).map(Arc::new);
+            let _guard = self.writing.lock();
+            let mut state = self.state.write();
+            *covered = state.overlay.moments;
+            let overlay = Overlay {
+                moments: state.overlay.moments,
+                ..empty_overlay(&set)
+            };
+            let old = State {
+                overlay,
+                table,
+                read_epoch: Arc::default(),
+                past_epochs: Vec::new(),
+            };
+            replaced = Some(std::mem::replace(&mut *state, old));
+            *slot.write() = set;
+            self.budget.set(0);
+        };
+        self.store.install(prepared, publish).await?;
+        drop(replaced);
+        self.state.read().table.as_ref().map_err(Clone::clone)?;
+        Ok(self.store.set().info())
+    }
+}
+
+impl<D: Database> View for DatabaseEngine<D> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.0.get(key)
+    }
+
+    fn scan<'a>(&'a self, from: &[u8], to: &[u8]) -> RowIter<'a> {
+        self.current_view().into_scan(from, to)
+    }
+}
+
+impl<D: Database> Engine for DatabaseEngine<D> {
+    fn view(&self) -> Box<dyn View> {
+        Box::new(self.current_view())
+    }
+
+    fn write(&self, batch: Batch) -> Result<(), EngineError> {
+        self.0.write(batch)
+    }
+
+    fn applied(&self) -> Option<Bytes> {
+        self.0.state.read().overlay.applied.clone()
+    }
+
+    fn digest(&self) -> u128 {
+        self.0.state.read().overlay.digest
+    }
+
+    fn overlay_bytes(&self) -> usize {
+        self.0.budget.held()
+    }
+
+    fn checkpoint(
+        &self,
+        before: Option<BeforeDurable>,
+    ) -> BoxFuture<'static, Result<CheckpointInfo, EngineError>> {
+        let (inner, moment) = (self.0.clone(), self.0.freeze());
+        on_env_thread("checkpoint", async move {
+            inner.checkpoint(moment, before).await
+        })
+    }
+
+    fn durable(&self) -> CheckpointInfo {
+        self.0.store.set().info()
+    }
+
+    fn export(&self) -> Export {
+        Export(self.0.store.set())
+    }
+
+    fn install(
+        &self,
+        prepared: ReceivedCheckpoint,
+    ) -> BoxFuture<'static, Result<CheckpointInfo, EngineError>> {
+        let inner = self.0.clone();
+        on_env_thread("install", async move { inner.install(prepared).await })
+    }
+
+    fn written(&self) -> BytesWritten {
+        self.0.store.written()
+    }
+
+    fn damage(&self) -> Vec<DamagedFile> {
+        self.0.store.damage()
+    }
+
+    fn repaired(&self) -> Vec<RepairedFile> {
+        self.0.store.repaired()
+    }
+
+    fn repair(&self) -> BoxFuture<'static, Result<Vec<RepairedFile>, EngineError>> {
+        let inner = self.0.clone();
+        on_env_thread("repair", async move { inner.store.repair().await })
+    }
+
+    fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64> {
+        self.0.store.scrub_next(position)
+    }
+
+    fn check_files(&self) {
+        self.0.store.check_files();
+    }
+}

@@ -1,0 +1,247 @@
+//! A checkpoint from another replica: received into its own directory, verified, then installed
+//! atomically.
+//!
+//! Always true:
+//! * the engine keeps its old rows until the switch is durable. Files left by a crash are removed
+//!   at the next start;
+//! * before the install, every block has been read back and every file compared with the manifest.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use crc_fast::{CrcAlgorithm, Digest};
+use minikv_base::env::disk::{Disk, File, Open};
+
+use super::EngineError;
+use super::block_cache::BlockCache;
+use super::damage::{DamageList, damaged};
+use super::export::Export;
+use super::manifest::{Manifest, StoreKind};
+use super::run::Run;
+use super::run_set::RunSet;
+use super::run_store::{RunStore, io_error};
+
+/// A checkpoint that is being received.
+pub struct IncomingCheckpoint {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    manifest: Manifest,
+    files: Vec<Arc<dyn File>>,
+}
+
+/// A checkpoint that is complete, checked and durable in its directory.
+pub struct ReceivedCheckpoint {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    manifest: Manifest,
+    /// Whether every file has a mirror copy.
+    twins: bool,
+}
+
+impl IncomingCheckpoint {
+    /// `dir` must be on the engine's disk and used for nothing else. Existing files in it are
+    /// removed.
+    pub async fn begin(
+        disk: Arc<dyn Disk>,
+        dir: PathBuf,
+        manifest: &Bytes,
+    ) -> Result<IncomingCheckpoint, EngineError> {
+        let manifest = Manifest::decode("received manifest", manifest)?;
+        if manifest.kind != StoreKind::Rows {
+            return Err(damaged("received manifest", "does not hold a group's rows"));
+        }
+        disk.create_dir_all(&dir)
+            .map_err(io_error("create a directory for a checkpoint"))?;
+        for left in disk
+            .list(&dir)
+            .map_err(io_error("list the directory of a checkpoint"))?
+        {
+            disk.remove(&left.path)
+                .map_err(io_error("empty the directory of a checkpoint"))?;
+        }
+        let create = |run: &super::run::RunMeta| {
+            let name = run.file_name(false);
+            disk.open(&dir.join(&name), Open::CreateNew)
+                .map_err(io_error(format!("create {name}")))
+        };
+        let files = manifest.runs.iter().map(create).collect::<Result<_, _>>()?;
+        Ok(IncomingCheckpoint {
+            disk,
+            dir,
+            manifest,
+            files,
+        })
+    }
+
+    /// Writes bytes of a file. Files are numbered as in the manifest.
+    pub async fn write(&self, file: usize, at: u64, bytes: Bytes) -> Result<(), EngineError> {
+        let target = self
+            .files
+            .get(file)
+            .ok_or_else(|| damaged("received file", "the manifest has no such file"))?;
+        let parts = [bytes];
+        target
+            .write_at(&parts, at)
+            .await
+            .map_err(io_error("write a received checkpoint"))
+    }
+
+    /// Lengths of the files, in the order of the manifest.
+    pub fn files(&self) -> impl Iterator<Item = u64> + '_ {
+        self.manifest.runs.iter().map(|run| run.len)
+    }
+
+    /// Makes all files durable and reads them back. With `twins`, also writes a mirror copy of each
+    /// file, so that the install itself needs no more disk space.
+    pub async fn finish(self, twins: bool) -> Result<ReceivedCheckpoint, EngineError> {
+        let IncomingCheckpoint {
+            disk,
+            dir,
+            manifest,
+            files,
+        } = self;
+        for file in &files {
+            file.sync_data()
+                .await
+                .map_err(io_error("sync a received checkpoint"))?;
+        }
+        drop(files);
+        for meta in &manifest.runs {
+            check(&disk, &dir, meta.clone())?;
+            if twins {
+                copy(&*disk, &dir, &meta.file_name(false), &meta.file_name(true)).await?;
+            }
+        }
+        disk.sync_dir(&dir)
+            .await
+            .map_err(io_error("sync the directory of a checkpoint"))?;
+        Ok(ReceivedCheckpoint {
+            disk,
+            dir,
+            manifest,
+            twins,
+        })
+    }
+}
+
+fn check(disk: &Arc<dyn Disk>, dir: &Path, meta: super::run::RunMeta) -> Result<(), EngineError> {
+    let name = meta.file_name(false);
+    let run = Run::open(
+        &**disk,
+        dir,
+        meta,
+        false,
+        Arc::new(BlockCache::new(0)),
+        Arc::new(DamageList::default()),
+    );
+    if let Some(what) = run.broken() {
+        return Err(damaged(name, what));
+    }
+    let (mut at, mut crc) = (0, Digest::new(CrcAlgorithm::Crc64Nvme));
+    while at < run.meta().len {
+        let block = run.raw_block(at)?;
+        crc.update(&block);
+        at += block.len() as u64;
+    }
+    if crc.finalize() != run.meta().crc64 {
+        return Err(damaged(
+            name,
+            "its blocks are valid, but its checksum does not match the manifest",
+        ));
+    }
+    Ok(())
+}
+
+impl ReceivedCheckpoint {
+    pub fn applied(&self) -> Option<&Bytes> {
+        self.manifest.applied.as_ref()
+    }
+
+    /// Its rows, before it is installed.
+    pub fn rows(&self) -> Export {
+        let open = |meta: &super::run::RunMeta| {
+            Arc::new(Run::open(
+                &*self.disk,
+                &self.dir,
+                meta.clone(),
+                false,
+                Arc::new(BlockCache::new(0)),
+                Arc::new(DamageList::default()),
+            ))
+        };
+        Export(Arc::new(RunSet {
+            manifest: self.manifest.clone(),
+            runs: self.manifest.runs.iter().map(open).collect(),
+        }))
+    }
+}
+
+/// Copies a file and fsyncs its data, but not its directory entry.
+async fn copy(disk: &dyn Disk, dir: &Path, from: &str, to: &str) -> Result<(), EngineError> {
+    let step = || io_error(format!("copy {from}"));
+    let source = disk.open(&dir.join(from), Open::Read).map_err(step())?;
+    let target = disk.open(&dir.join(to), Open::CreateNew).map_err(step())?;
+    let mut at = 0;
+    loop {
+        let mut piece = vec![0; 256 << 10];
+        let read = source.read_at(&mut piece, at).map_err(step())?;
+        if read == 0 {
+            break;
+        }
+        piece.truncate(read);
+        let parts = [Bytes::from(piece)];
+        target.write_at(&parts, at).await.map_err(step())?;
+        at += read as u64;
+    }
+    target.sync_data().await.map_err(step())
+}
+
+impl RunStore {
+    /// Moves the files into the store and switches to them. `publish` as in [`RunStore::switch`].
+    pub(super) async fn install(
+        &self,
+        prepared: ReceivedCheckpoint,
+        publish: impl FnOnce(&parking_lot::RwLock<Arc<RunSet>>, Arc<RunSet>),
+    ) -> Result<(), EngineError> {
+        let _guard = self.rewriting.lock().await;
+        let ReceivedCheckpoint {
+            disk,
+            dir,
+            manifest,
+            twins,
+        } = prepared;
+        if self.twins && !twins {
+            let what = "the received checkpoint lacks the mirror copies that this store requires";
+            return Err(EngineError::GivenUp(what.to_owned()));
+        }
+        let copies: &[bool] = if self.twins { &[false, true] } else { &[false] };
+        for run in &manifest.runs {
+            for name in copies.iter().map(|twin| run.file_name(*twin)) {
+                disk.rename(&dir.join(&name), &self.dir.join(&name))
+                    .map_err(io_error(format!("move {name} into the store")))?;
+            }
+        }
+        self.sync_dir().await?;
+        let change = |own: &mut Manifest| {
+            let newest = manifest
+                .runs
+                .iter()
+                .map(|run| run.id.number + 1)
+                .max()
+                .unwrap_or(0);
+            own.next_run = own.next_run.max(newest);
+            own.applied = manifest.applied;
+            own.digest = manifest.digest;
+            own.extra = manifest.extra;
+            own.runs = manifest.runs;
+        };
+        let set = self.switch(change, publish).await?;
+        // The install may have replaced a damaged file of the same SSTable.
+        for run in set.runs() {
+            self.damage_list.note_repaired(&run.meta().file_name(false));
+            self.damage_list.note_repaired(&run.meta().file_name(true));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,380 @@
+//! Reads and verifies items and entries.
+//!
+//! Always true:
+//! * returned bytes match their checksum, were read from the position recorded in their header, and
+//!   belong to the requested item or entry;
+//! * the calling thread never waits for the device: data that is not in the page cache is read on
+//!   another thread;
+//! * a segment stays readable during a read, even if it is deleted.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use minikv_base::env::task;
+use minikv_base::ids::GroupId;
+
+use super::checksum::crc32c;
+use super::entry::{EntryPart, LogEntry};
+use super::error::{LogError, ReadError};
+use super::group_log::OnDisk;
+use super::loss::SegmentFault;
+use super::place::{Item, Place, Position, Stream};
+use super::record::{HEADER, RecordHeader, Subject};
+use super::segment::{Segment, is_out_of_resources};
+use super::shared::Shared;
+
+/// Nearby entries are read with one call, up to this length.
+const SPAN: u32 = 256 << 10;
+
+/// Opens a segment without blocking the thread. `None`: it does not exist.
+async fn open(
+    shared: &Arc<Shared>,
+    stream: Stream,
+    number: u32,
+) -> io::Result<Option<Arc<Segment>>> {
+    if let Some(segment) = shared.segments.cached(stream, number) {
+        return Ok(Some(segment));
+    }
+    let shared = Arc::clone(shared);
+    task::blocking(move || {
+        shared
+            .segments
+            .open(&*shared.disk, &shared.dir, stream, number)
+    })
+    .await
+}
+
+fn io_failed(error: io::Error) -> ReadError {
+    ReadError::Io(error.to_string().into())
+}
+
+/// As `bytes_at`, but from the device.
+async fn uncached_bytes_at(
+    shared: &Shared,
+    segment: &Segment,
+    at: u32,
+    len: usize,
+) -> io::Result<Bytes> {
+    let (mut buf, file) = (shared.buffers.take(len), Arc::clone(&segment.file));
+    task::blocking(move || {
+        let read = file.read_uncached_at(buf.room(), u64::from(at))?;
+        Ok(buf.filled(read))
+    })
+    .await
+}
+
+/// Reads `len` bytes at offset `at` without blocking the thread.
+async fn bytes_at(shared: &Shared, segment: &Segment, at: u32, len: usize) -> io::Result<Bytes> {
+    let mut buf = shared.buffers.take(len);
+    match segment.file.try_read_at(buf.room(), u64::from(at)) {
+        Some(Ok(read)) if read == len => return Ok(buf.filled(read)),
+        Some(Err(error)) => return Err(error),
+        // Not all of it is cached.
+        _ => {}
+    }
+    let file = Arc::clone(&segment.file);
+    task::blocking(move || {
+        let read = file.read_at(buf.room(), u64::from(at))?;
+        Ok(buf.filled(read))
+    })
+    .await
+}
+
+#[cfg(feature = "planted")]
+pub(super) async fn read_unverified(
+    shared: &Arc<Shared>,
+    place: Place,
+) -> Result<Bytes, ReadError> {
+    let (segment, len) = find(shared, place).await?;
+    let bytes = bytes_at(shared, &segment, place.position.offset(), len).await;
+    let bytes = bytes.map_err(io_failed)?;
+    Ok(bytes.slice(HEADER..))
+}
+
+/// See `Log::matches_checksum`.
+pub(super) async fn matches_checksum(
+    shared: &Arc<Shared>,
+    place: Place,
+    item: &Item,
+    bytes: &Bytes,
+) -> Option<bool> {
+    let (segment, _) = find(shared, place).await.ok()?;
+    let head = bytes_at(shared, &segment, place.position.offset(), HEADER)
+        .await
+        .ok()?;
+    let header = RecordHeader::decode(&head, place.position).ok()?;
+    if header.subject.item() != Some(*item) {
+        return None;
+    }
+    Some(header.payload_len as usize == bytes.len() && crc32c(bytes) == header.payload_crc)
+}
+
+/// The payload in these bytes, if they are the record of `item` at `place`.
+fn verify(bytes: Bytes, place: Place, item: &Item) -> Result<Bytes, ReadError> {
+    minikv_base::planted!("misdirected-read-not-noticed" => return verify_without_address(bytes, place));
+    let damaged = |what: &str| ReadError::Damaged(format!("{item} at {place}: {what}").into());
+    let header = RecordHeader::decode(&bytes, place.position)
+        .map_err(|_| damaged("the record header is corrupt"))?;
+    if header.subject.item() != Some(*item) {
+        return Err(damaged("the record belongs to another item"));
+    }
+    if header.payload_len != place.len || bytes.len() != HEADER + place.len as usize {
+        return Err(damaged("length mismatch"));
+    }
+    let payload = bytes.slice(HEADER..);
+    if crc32c(&payload) != header.payload_crc {
+        return Err(damaged("data checksum mismatch"));
+    }
+    Ok(payload)
+}
+
+/// The segment that holds a location, and the length of the record.
+async fn find(shared: &Arc<Shared>, place: Place) -> Result<(Arc<Segment>, usize), ReadError> {
+    within(
+        open(shared, place.stream, place.position.segment()).await,
+        place,
+    )
+}
+
+fn within(
+    opened: io::Result<Option<Arc<Segment>>>,
+    place: Place,
+) -> Result<(Arc<Segment>, usize), ReadError> {
+    let segment = opened.map_err(|error| {
+        if is_out_of_resources(&error) {
+            ReadError::Unavailable(error.to_string().into())
+        } else {
+            io_failed(error)
+        }
+    });
+    let segment = segment?.ok_or(ReadError::Gone)?;
+    let len = HEADER + place.len as usize;
+    // The location index may be damaged too.
+    if u64::from(place.position.offset()) + len as u64 > u64::from(segment.length) {
+        return Err(ReadError::Damaged(
+            format!("{place} extends past the end of its segment").into(),
+        ));
+    }
+    Ok((segment, len))
+}
+
+/// Notes a truncated file as soon as a read fails there, so that it is reported once and not for every item.
+fn note_truncation(shared: &Shared, segment: &Segment) {
+    if let Ok(length) = segment.file.len()
+        && length < u64::from(segment.length)
+    {
+        let truncated = Some(SegmentFault::Truncated { length });
+        let catalog = &shared.segments;
+        catalog.update(segment.stream, segment.number, |file| {
+            file.fault = truncated
+        });
+    }
+}
+
+pub(super) async fn read(
+    shared: &Arc<Shared>,
+    place: Place,
+    item: &Item,
+) -> Result<Bytes, ReadError> {
+    let (segment, len) = find(shared, place).await?;
+    let bytes = bytes_at(shared, &segment, place.position.offset(), len).await;
+    verify(bytes.map_err(io_failed)?, place, item)
+        .inspect_err(|_| note_truncation(shared, &segment))
+}
+
+pub(super) async fn read_uncached(
+    shared: &Arc<Shared>,
+    place: Place,
+    item: &Item,
+) -> Result<Bytes, ReadError> {
+    let (segment, len) = find(shared, place).await?;
+    let bytes = uncached_bytes_at(shared, &segment, place.position.offset(), len).await;
+    verify(bytes.map_err(io_failed)?, place, item)
+        .inspect_err(|_| note_truncation(shared, &segment))
+}
+
+pub(super) fn read_blocking(
+    shared: &Shared,
+    place: Place,
+    item: &Item,
+) -> Result<Bytes, ReadError> {
+    let (stream, number) = (place.stream, place.position.segment());
+    let opened = shared
+        .segments
+        .open(&*shared.disk, &shared.dir, stream, number);
+    let (segment, len) = within(opened, place)?;
+    let mut buf = BytesMut::zeroed(len);
+    let read = segment
+        .file
+        .read_at(&mut buf, u64::from(place.position.offset()));
+    buf.truncate(read.map_err(io_failed)?);
+    verify(buf.freeze(), place, item)
+}
+
+/// The meta segment that holds a position. `None`: it does not exist.
+async fn meta_segment(
+    shared: &Arc<Shared>,
+    at: Position,
+) -> Result<Option<Arc<Segment>>, LogError> {
+    let opened = open(shared, Stream::Meta, at.segment()).await;
+    opened.map_err(|error| LogError::io(format!("opening the log at {at}"), error))
+}
+
+/// Reads entries of a group, up to the first one that cannot be read. That is an error only if it is the very first.
+/// `wanted`: ascending.
+pub(super) async fn entries(
+    shared: &Arc<Shared>,
+    group: GroupId,
+    wanted: &[OnDisk],
+    part: EntryPart,
+) -> Result<Vec<LogEntry>, LogError> {
+    let mut entries = Vec::with_capacity(wanted.len());
+    for is_last in [false, true] {
+        match read_entries(shared, group, wanted, part, &mut entries).await {
+            // Read twice before reporting damage, because a device can return a transient bad read.
+            Err(_) if entries.is_empty() && !is_last => {}
+            Err(error) if entries.is_empty() => return Err(error),
+            _ => break,
+        }
+    }
+    Ok(entries)
+}
+
+async fn read_entries(
+    shared: &Arc<Shared>,
+    group: GroupId,
+    wanted: &[OnDisk],
+    part: EntryPart,
+    entries: &mut Vec<LogEntry>,
+) -> Result<(), LogError> {
+    let mut rest = wanted;
+    while let Some(first) = rest.first() {
+        let count = spanned(rest);
+        let (now, later) = rest.split_at(count);
+        rest = later;
+        let damaged = |index, what: &str| LogError::EntryDamaged {
+            group,
+            index,
+            what: what.into(),
+        };
+        if first.slot.position == Position::ZERO {
+            return Err(damaged(first.id.index, "its record is lost"));
+        }
+        let start = first.slot.position;
+        let Some(segment) = meta_segment(shared, start).await? else {
+            // The entry was purged meanwhile, or the file is missing.
+            let index = first.id.index;
+            return Err(
+                match shared
+                    .find(group)
+                    .and_then(|cell| cell.with(|log| log.id(index)))
+                {
+                    Some(_) => damaged(index, "its segment is missing"),
+                    None => LogError::NoEntry { group, index },
+                },
+            );
+        };
+        let end = now.last().map_or(start.offset(), |last| {
+            last.slot.position.offset() + len(last)
+        });
+        let length = (end - start.offset()) as usize;
+        let bytes = bytes_at(shared, &segment, start.offset(), length).await;
+        let bytes = bytes
+            .map_err(|error| LogError::io(format!("reading {}", segment.path.display()), error))?;
+        for one in now {
+            let from = (one.slot.position.offset() - start.offset()) as usize;
+            let record = bytes
+                .get(from..from + len(one) as usize)
+                .unwrap_or_default();
+            let entry = verify_entry(record, group, one, part);
+            entries.push(entry.map_err(|what| damaged(one.id.index, what))?);
+        }
+    }
+    Ok(())
+}
+
+fn len(one: &OnDisk) -> u32 {
+    HEADER as u32 + one.slot.payload + one.slot.head
+}
+
+/// How many of the leading entries are close enough together that one read is cheaper than several.
+fn spanned(wanted: &[OnDisk]) -> usize {
+    let Some(first) = wanted.first().map(|one| one.slot.position) else {
+        return 0;
+    };
+    let mut useful = 0;
+    let near = wanted.iter().take_while(|one| {
+        let at = one.slot.position;
+        if at.segment() != first.segment() || at < first {
+            return false;
+        }
+        let span = at.offset() - first.offset() + len(one);
+        useful += len(one);
+        // At least a quarter of the bytes read must be useful.
+        useful == len(one) || (span <= SPAN && useful >= span / 4)
+    });
+    near.count().max(1)
+}
+
+/// Whether an entry is intact on disk. Bypasses the cache.
+pub(super) async fn is_whole(
+    shared: &Arc<Shared>,
+    group: GroupId,
+    one: &OnDisk,
+) -> Result<bool, LogError> {
+    let start = one.slot.position;
+    if start == Position::ZERO {
+        return Ok(false);
+    }
+    let Some(segment) = meta_segment(shared, start).await? else {
+        return Ok(false);
+    };
+    let record = uncached_bytes_at(shared, &segment, start.offset(), len(one) as usize).await;
+    let record = record
+        .map_err(|error| LogError::io(format!("reading {}", segment.path.display()), error))?;
+    Ok(verify_entry(&record, group, one, EntryPart::Whole).is_ok())
+}
+
+fn verify_entry(
+    record: &[u8],
+    group: GroupId,
+    one: &OnDisk,
+    part: EntryPart,
+) -> Result<LogEntry, &'static str> {
+    let header =
+        RecordHeader::decode(record, one.slot.position).map_err(|_| "its header is corrupt")?;
+    let subject = Subject::Entry { group, id: one.id };
+    if header.subject != subject
+        || (header.payload_len, header.head_len) != (one.slot.payload, one.slot.head)
+    {
+        return Err("another record is stored at its position");
+    }
+    let (payload, head) = record[HEADER..].split_at(header.payload_len as usize);
+    if crc32c(head) != header.head_crc {
+        return Err("checksum mismatch in its command");
+    }
+    let payload_damaged = crc32c(payload) != header.payload_crc;
+    if payload_damaged && part == EntryPart::Whole {
+        return Err("checksum mismatch in its payload");
+    }
+    Ok(LogEntry {
+        id: one.id,
+        bytes: [head, payload].concat().into(),
+        payload_len: header.payload_len,
+        payload_damaged,
+    })
+}
+
+/// Planted bug: checksums cover the data, but not its item or position.
+#[cfg(feature = "planted")]
+fn verify_without_address(bytes: Bytes, place: Place) -> Result<Bytes, ReadError> {
+    let bad = || ReadError::Damaged(format!("{place}: the record is corrupt").into());
+    let position = super::record::claimed_position(&bytes).ok_or_else(bad)?;
+    let header = RecordHeader::decode(&bytes, position).map_err(|_| bad())?;
+    let payload = bytes.slice(HEADER..);
+    match header.payload_len == place.len && crc32c(&payload) == header.payload_crc {
+        true => Ok(payload),
+        false => Err(bad()),
+    }
+}

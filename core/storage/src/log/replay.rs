@@ -1,0 +1,452 @@
+//! Replays a stream's records, turning scan results into group logs and items.
+//!
+//! Always true:
+//! * without damage, a replay from any batch produces the final state of the writer's ledger;
+//! * after damage, either a later record supersedes the lost one (a vote after a vote, a standing
+//!   record after anything), or every group that may be affected is marked;
+//! * for a truncated entry, only the payload is reported, so that its location can be removed.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use minikv_base::ids::{GroupId, PayloadId};
+
+use super::batch::{self, BatchHeader, Row};
+use super::damage::{Damage, DamageScope, FoundItem};
+use super::error::LogError;
+use super::group_log::{GroupLog, Slot};
+use super::ledger::{Ledger, Standing};
+use super::place::{Item, Place, Position, Stream};
+use super::record::{LogId, RecordHeader, Subject};
+use super::scan::Found;
+use super::shared::BatchStarts;
+
+struct Replayed {
+    log: GroupLog,
+    /// Index, term and location of each entry with a payload, sorted by index.
+    payloads: VecDeque<(u64, u64, Place)>,
+    /// The same for truncated entries.
+    truncated: Vec<(u64, u64, Place)>,
+}
+
+impl Replayed {
+    fn truncate(&mut self, from: u64) {
+        self.log.truncate(from);
+        let keep = self.payloads.partition_point(|(index, _, _)| *index < from);
+        self.truncated.extend(self.payloads.drain(keep..));
+    }
+}
+
+/// The standing records of one batch, which has one for every group.
+struct StandingSet {
+    expected: u32,
+    found: u32,
+    groups: BTreeSet<GroupId>,
+}
+
+pub(super) struct Replay {
+    stream: Stream,
+    start: Position,
+    /// The location index already has the items before this position.
+    complete: Position,
+    groups: BTreeMap<GroupId, Replayed>,
+    items: Vec<FoundItem>,
+    damage: Vec<Damage>,
+    batch_starts: BatchStarts,
+    standing_set: Option<StandingSet>,
+    /// Before this, records of any group may be lost.
+    unknown_to: Position,
+}
+
+pub(super) struct ReplayResult {
+    pub groups: BTreeMap<GroupId, GroupLog>,
+    pub ledger: Ledger,
+    pub items: Vec<FoundItem>,
+    pub truncated: Vec<FoundItem>,
+    pub damage: Vec<Damage>,
+    pub batch_starts: BatchStarts,
+}
+
+impl Replay {
+    pub(super) fn new(
+        stream: Stream,
+        start: Position,
+        complete: Position,
+        batch_starts: BatchStarts,
+    ) -> Replay {
+        Replay {
+            stream,
+            start,
+            complete,
+            groups: BTreeMap::new(),
+            items: Vec::new(),
+            damage: Vec::new(),
+            batch_starts,
+            standing_set: None,
+            unknown_to: Position::ZERO,
+        }
+    }
+
+    /// Processes the scan's next result.
+    pub(super) fn take(&mut self, found: Found) -> Result<(), LogError> {
+        match found {
+            Found::Batch(header) => self.batch(&header),
+            Found::Record {
+                header,
+                head,
+                head_good,
+                payload_good,
+            } => {
+                self.record(&header, head, head_good, payload_good)?;
+            }
+            Found::BadRecord { position, row } => self.bad_record(position, &row),
+            Found::Unknown { from, to } => self.unknown(from, to),
+            Found::Harmless { at, what } => self.note_damage(at, DamageScope::Nobody, what),
+        }
+        Ok(())
+    }
+
+    fn note_damage(&mut self, position: Position, scope: DamageScope, what: impl Into<String>) {
+        self.damage.push(Damage {
+            stream: self.stream,
+            position,
+            scope,
+            what: what.into(),
+        });
+    }
+
+    fn group(&mut self, group: GroupId) -> &mut Replayed {
+        // A group first seen after lost records may have had its vote and latest entries in them.
+        let may_lack_records = self.unknown_to > Position::ZERO;
+        self.groups.entry(group).or_insert_with(|| {
+            let mut log = GroupLog::new(group);
+            log.vote_lost = may_lack_records;
+            log.tail_lost = may_lack_records;
+            Replayed {
+                log,
+                payloads: VecDeque::new(),
+                truncated: Vec::new(),
+            }
+        })
+    }
+
+    fn batch(&mut self, header: &BatchHeader) {
+        self.batch_starts.note(header.position);
+        // If the last set is still incomplete, its batch was cut.
+        self.standing_set = None;
+        if header.flags & batch::STANDING != 0 {
+            self.standing_set = Some(StandingSet {
+                expected: header.count,
+                found: 0,
+                groups: BTreeSet::new(),
+            });
+            self.end_standing_set();
+        }
+    }
+
+    /// Once the set is complete, groups that are not in it have left this node.
+    fn end_standing_set(&mut self) {
+        if let Some(set) = &self.standing_set
+            && set.found == set.expected
+        {
+            self.groups.retain(|group, _| set.groups.contains(group));
+            self.standing_set = None;
+        }
+    }
+
+    fn found_standing(&mut self, group: GroupId) {
+        if let Some(set) = &mut self.standing_set {
+            set.found += 1;
+            set.groups.insert(group);
+            self.end_standing_set();
+        }
+    }
+
+    fn record(
+        &mut self,
+        header: &RecordHeader,
+        head: Bytes,
+        head_good: bool,
+        payload_good: bool,
+    ) -> Result<(), LogError> {
+        let at = header.position;
+        let behind_unknown = at >= self.unknown_to;
+        match header.subject {
+            Subject::Entry { group, id } => {
+                let slot = Slot {
+                    position: at,
+                    head: header.head_len,
+                    payload: header.payload_len,
+                };
+                self.entry(group, id, slot);
+                if !head_good {
+                    self.bad_entry(group, id, at, "the command of an entry");
+                } else if !payload_good {
+                    self.group(group).log.mark_damaged(id.index, true);
+                    let item = payload_of(group, id);
+                    self.note_damage(at, DamageScope::Item(item), "the payload of an entry");
+                }
+            }
+            Subject::Vote { group } if head_good => {
+                let log = &mut self.group(group).log;
+                log.vote = Some(head);
+                log.vote_lost &= !behind_unknown;
+            }
+            Subject::Vote { group } => self.bad_vote(group, at),
+            Subject::Truncate { group, from, .. } => self.group(group).truncate(from),
+            Subject::Purge { group, id } => self.group(group).log.purge(id),
+            Subject::Standing { group } if head_good => {
+                let standing = Standing::decode(&head).ok_or_else(|| LogError::Newer {
+                    place: format!("the log at {at}").into(),
+                    what: "a standing record of another version".into(),
+                })?;
+                self.standing(group, standing, at, behind_unknown);
+                self.found_standing(group);
+            }
+            Subject::Standing { group } => self.bad_standing(group, at),
+            Subject::Remove { group } => drop(self.groups.remove(&group)),
+            Subject::Frame { .. } | Subject::MovedPayload { .. } | Subject::MovedFrame { .. } => {
+                let Some(item) = header.subject.item() else {
+                    return Ok(());
+                };
+                self.item(item, at, header.payload_len);
+                if !payload_good {
+                    self.note_damage(at, DamageScope::Item(item), "the bytes of an item");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn item(&mut self, item: Item, position: Position, len: u32) {
+        if position >= self.complete {
+            let place = Place {
+                stream: self.stream,
+                position,
+                len,
+            };
+            self.items.push(FoundItem { item, place });
+        }
+    }
+
+    fn entry(&mut self, group: GroupId, id: LogId, slot: Slot) {
+        let complete = self.complete;
+        let replayed = self.group(group);
+        if replayed
+            .log
+            .purged()
+            .is_some_and(|purged| purged.index >= id.index)
+        {
+            return;
+        }
+        if let Some(next) = replayed.log.next() {
+            if id.index < next {
+                // A truncation before it is lost.
+                replayed.truncate(id.index);
+            }
+            for index in next..id.index {
+                replayed.log.push_found(LogId { index, ..id }, Slot::LOST);
+            }
+        }
+        replayed.log.push_found(id, slot);
+        if slot.payload > 0 && slot.position >= complete {
+            let place = Place {
+                stream: Stream::Meta,
+                position: slot.position,
+                len: slot.payload,
+            };
+            replayed.payloads.push_back((id.index, id.term, place));
+        }
+    }
+
+    fn bad_entry(&mut self, group: GroupId, id: LogId, at: Position, what: &str) {
+        self.group(group).log.mark_damaged(id.index, false);
+        let scope = DamageScope::Entry {
+            group,
+            index: id.index,
+            term: Some(id.term),
+        };
+        self.note_damage(at, scope, what);
+    }
+
+    fn bad_vote(&mut self, group: GroupId, at: Position) {
+        self.group(group).log.vote_lost = true;
+        self.note_damage(at, DamageScope::Vote(group), "a vote");
+    }
+
+    fn bad_standing(&mut self, group: GroupId, at: Position) {
+        let scope = match self.groups.contains_key(&group) {
+            // Its content was replayed.
+            true => DamageScope::Nobody,
+            false => {
+                let log = &mut self.group(group).log;
+                log.vote_lost = true;
+                log.tail_lost = true;
+                DamageScope::Tail(group)
+            }
+        };
+        self.note_damage(at, scope, "a standing record");
+        self.found_standing(group);
+    }
+
+    /// Adopts the state in a standing record, which is authoritative where the replay is missing
+    /// records. Marks entries that the replay did not find.
+    fn standing(&mut self, group: GroupId, record: Standing, at: Position, behind_unknown: bool) {
+        let replayed = self.group(group);
+        replayed.log.vote = record.vote;
+        if behind_unknown {
+            replayed.log.vote_lost = record.vote_lost;
+            replayed.log.tail_lost = record.tail_lost;
+        } else {
+            replayed.log.vote_lost |= record.vote_lost;
+            replayed.log.tail_lost |= record.tail_lost;
+        }
+        if let Some(purged) = record.purged {
+            replayed.log.purge(purged);
+        }
+        let Some(last) = record.last else {
+            let from = record.purged.map_or(0, |purged| purged.index + 1);
+            replayed.truncate(from);
+            return;
+        };
+        replayed.truncate(last.index + 1);
+        let next = replayed.log.next().unwrap_or(record.first);
+        for index in next..=last.index {
+            replayed.log.push_found(LogId { index, ..last }, Slot::LOST);
+        }
+        replayed.log.prepend_lost(record.first);
+        if replayed.log.id(last.index) != Some(last) {
+            replayed.log.tail_lost = true;
+            self.note_damage(
+                at,
+                DamageScope::Tail(group),
+                "the entries before a standing record",
+            );
+        }
+    }
+
+    fn bad_record(&mut self, at: Position, row: &Row) {
+        let id = LogId {
+            term: row.term,
+            node: row.node,
+            index: row.index,
+        };
+        let Some(subject) = row.subject() else {
+            // No program writes such a kind.
+            return self.unknown(at, at.plus(row.length));
+        };
+        match subject {
+            Subject::Entry { group, id } => {
+                let slot = Slot {
+                    position: at,
+                    head: 0,
+                    payload: 0,
+                };
+                self.entry(group, id, slot);
+                self.bad_entry(group, id, at, "the header of an entry");
+            }
+            Subject::Vote { group } => self.bad_vote(group, at),
+            Subject::Standing { group } => self.bad_standing(group, at),
+            // The batch table holds all the information in these records.
+            Subject::Truncate { group, from, .. } => {
+                self.group(group).truncate(from);
+                self.note_damage(at, DamageScope::Nobody, "a truncation");
+            }
+            Subject::Purge { group, .. } => {
+                self.group(group).log.purge(id);
+                self.note_damage(at, DamageScope::Nobody, "a purge");
+            }
+            Subject::Remove { group } => {
+                self.groups.remove(&group);
+                self.note_damage(at, DamageScope::Nobody, "the removal of a group");
+            }
+            Subject::Frame { .. } | Subject::MovedPayload { .. } | Subject::MovedFrame { .. } => {
+                let scope = subject
+                    .item()
+                    .map_or(DamageScope::SomeItems, DamageScope::Item);
+                self.note_damage(at, scope, "the header of an item");
+            }
+        }
+    }
+
+    fn unknown(&mut self, from: Position, to: Position) {
+        self.unknown_to = self.unknown_to.max(to);
+        if self.stream == Stream::Blob {
+            return self.note_damage(
+                from,
+                DamageScope::SomeItems,
+                "records that cannot be identified",
+            );
+        }
+        for replayed in self.groups.values_mut() {
+            replayed.log.vote_lost = true;
+            replayed.log.tail_lost = true;
+        }
+        self.note_damage(
+            from,
+            DamageScope::AllGroups,
+            "records that cannot be identified",
+        );
+    }
+
+    pub(super) fn finish(mut self) -> ReplayResult {
+        let mut ledger = Ledger::default();
+        let mut groups = BTreeMap::new();
+        let (mut items, mut truncated) = (Vec::new(), Vec::new());
+        for (group, mut replayed) in std::mem::take(&mut self.groups) {
+            for run in replayed.log.mark_lost() {
+                let scope = DamageScope::Entry {
+                    group,
+                    index: run.start,
+                    term: None,
+                };
+                let what = format!(
+                    "entries {} to {} of {group} are missing",
+                    run.start,
+                    run.end - 1
+                );
+                self.note_damage(self.start, scope, what);
+            }
+            let log = replayed.log;
+            let range = log.range();
+            let start = match log.position(range.start) {
+                Some(position) => self.batch_starts.at_or_before(position).max(self.start),
+                None => self.start,
+            };
+            let standing = Standing {
+                vote: log.vote.clone(),
+                purged: log.purged(),
+                last: log.last().filter(|_| !range.is_empty()),
+                first: range.start,
+                start,
+                vote_lost: log.vote_lost,
+                tail_lost: log.tail_lost,
+            };
+            ledger.groups.insert(group, standing);
+            let payload = |(index, term, place)| FoundItem {
+                item: Item::Payload(PayloadId { group, index, term }),
+                place,
+            };
+            items.extend(replayed.payloads.into_iter().map(payload));
+            truncated.extend(replayed.truncated.into_iter().map(payload));
+            groups.insert(group, log);
+        }
+        items.append(&mut self.items);
+        ReplayResult {
+            groups,
+            ledger,
+            items,
+            truncated,
+            damage: self.damage,
+            batch_starts: self.batch_starts,
+        }
+    }
+}
+
+fn payload_of(group: GroupId, id: LogId) -> Item {
+    Item::Payload(PayloadId {
+        group,
+        index: id.index,
+        term: id.term,
+    })
+}

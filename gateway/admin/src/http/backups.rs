@@ -1,0 +1,116 @@
+//! `/admin/v1/backups`: a point-in-time snapshot of the whole store, for `minikv backup`.
+//!
+//! Always true: the responses contain all of the store's secrets, so they are sent only to the root
+//! key, never to a token, and only over a private connection (`access`).
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use minikv_cluster::kv::KvError;
+use minikv_model::object::etag::hex;
+use minikv_proto::backup::Read;
+use prost::Message;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::wire::Path;
+use super::{HttpState, answer, refusal};
+
+pub const ROUTE: &str = "/admin/v1/backups";
+pub const READ_ROUTE: &str = "/admin/v1/backups/{backup}/read";
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct BackupBegun {
+    /// Backup ID, for use in the other backup routes.
+    pub id: String,
+    /// How long writes were paused to take the snapshot.
+    pub paused_ms: u64,
+    pub store: BackedUpStore,
+}
+
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct BackedUpStore {
+    /// Cluster ID. A single node has one too.
+    pub cluster: String,
+    pub cluster_version: u32,
+    pub groups: Vec<BackedUpGroup>,
+    /// The master keys. Null if the `keyring` setting stores them separately from the data.
+    pub keyring: Option<String>,
+}
+
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct BackedUpGroup {
+    pub group: u32,
+    /// The node that serves the group's snapshot.
+    pub node: u64,
+    pub term: u64,
+    pub index: u64,
+    /// Digest of all of the group's rows, in hexadecimal.
+    pub digest: String,
+}
+
+fn failed(error: &KvError) -> Response {
+    let (status, code) = match error {
+        KvError::Damaged(_) => (StatusCode::INTERNAL_SERVER_ERROR, "Damaged"),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
+    };
+    refusal(status, code, &error.to_string())
+}
+
+pub async fn begin(State(state): State<Arc<HttpState>>) -> Response {
+    let moment = match state.probes.node().begin_backup().await {
+        Ok(moment) => moment,
+        Err(error) => return failed(&error),
+    };
+    let groups = moment.groups.iter().map(|at| BackedUpGroup {
+        group: at.group,
+        node: at.node,
+        term: at.term,
+        index: at.index,
+        digest: hex(&at.digest),
+    });
+    // Read after the snapshot: keys are only ever added, so the ring has every key in use.
+    let ring = state.operations.ring();
+    answer(&BackupBegun {
+        id: moment.id.to_string(),
+        paused_ms: moment.paused.as_millis() as u64,
+        store: BackedUpStore {
+            cluster: format!("{:032x}", moment.cluster),
+            cluster_version: moment.version.0,
+            groups: groups.collect(),
+            keyring: (!state.is_ring_apart).then(|| ring.text().to_string()),
+        },
+    })
+}
+
+pub async fn read(
+    State(state): State<Arc<HttpState>>,
+    Path(backup): Path<u64>,
+    body: Bytes,
+) -> Response {
+    let Some(read) = Read::decode(body).ok().filter(|read| read.node != 0) else {
+        let why =
+            "the body must be a minikv.backup.Read message (backup.proto) that specifies a node";
+        return refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why);
+    };
+    match state.probes.node().read_backup(backup, read).await {
+        Ok(found) => {
+            let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
+            (kind, found.encode_to_vec()).into_response()
+        }
+        Err(error) => failed(&error),
+    }
+}
+
+pub async fn keep(State(state): State<Arc<HttpState>>, Path(backup): Path<u64>) -> StatusCode {
+    state.probes.node().keep_backup(backup).await;
+    StatusCode::NO_CONTENT
+}
+
+pub async fn end(State(state): State<Arc<HttpState>>, Path(backup): Path<u64>) -> StatusCode {
+    state.probes.node().end_backup(backup).await;
+    StatusCode::NO_CONTENT
+}

@@ -1,0 +1,116 @@
+//! Bucket operations that S3 lacks: listing the buckets of all owners, and configuring compression.
+//!
+//! ```text
+//!   GET       /admin/v1/buckets
+//!   GET, PUT  /admin/v1/buckets/BUCKET/compression
+//! ```
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::principal::{DEFAULT_TENANT, Principal, owner_id};
+use minikv_model::object::compression::Codec;
+use minikv_model::object::dates;
+use minikv_service::ops::{OpError, all_buckets, get_bucket_compression, put_bucket_compression};
+use minikv_service::tenancy::bucket::BucketRef;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::quotas::refused;
+use super::wire::{Path, Query};
+use super::{HttpState, answer, refusal};
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AllBuckets {
+    /// Sorted by name.
+    pub buckets: Vec<Listed>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Bucket")]
+pub struct Listed {
+    pub name: String,
+    /// Creation time, as in S3's bucket listing.
+    pub created: String,
+    /// The owner's display name, or the canonical ID if the owner has none.
+    pub owner: String,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Compression {
+    /// `lz4`, `zstd` or `off`.
+    pub compression: String,
+}
+
+#[derive(Clone, PartialEq, Debug, Deserialize, JsonSchema)]
+#[schemars(rename = "CompressionChange")]
+pub struct Change {
+    /// `lz4`, `zstd` or `off`.
+    #[schemars(extend("enum" = ["lz4", "zstd", "off"]))]
+    pub to: String,
+}
+
+/// `access` lets only the root key through.
+fn root() -> Caller {
+    Caller::alone(Principal::root(""))
+}
+
+fn answered(codec: Result<Option<Codec>, OpError>) -> Response {
+    match codec {
+        Ok(codec) => answer(&Compression {
+            compression: codec.map_or("off".to_owned(), |codec| codec.to_string()),
+        }),
+        Err(error) => refused(&error),
+    }
+}
+
+pub async fn all(State(state): State<Arc<HttpState>>) -> Response {
+    let operations = &state.operations;
+    let buckets = match all_buckets(operations, &root()).await {
+        Ok(buckets) => buckets,
+        Err(error) => return refused(&error),
+    };
+    let root = owner_id(DEFAULT_TENANT);
+    let listed = buckets.into_iter().map(|bucket| Listed {
+        name: bucket.name,
+        created: dates::rfc3339(bucket.created_ms),
+        owner: match operations.keys().name_of(&bucket.owner) {
+            Some(name) => name,
+            None if bucket.owner == root => "root".to_owned(),
+            None => bucket.owner,
+        },
+    });
+    answer(&AllBuckets {
+        buckets: listed.collect(),
+    })
+}
+
+pub async fn compression(
+    State(state): State<Arc<HttpState>>,
+    Path(bucket): Path<String>,
+) -> Response {
+    let asked = BucketRef::named(bucket);
+    answered(get_bucket_compression(&state.operations, &root(), &asked).await)
+}
+
+/// Applies to objects that are written from now on.
+pub async fn set_compression(
+    State(state): State<Arc<HttpState>>,
+    Path(bucket): Path<String>,
+    Query(asked): Query<Change>,
+) -> Response {
+    let codec = match asked.to.as_str() {
+        "off" => Ok(None),
+        word => word.parse::<Codec>().map(Some),
+    };
+    let codec = match codec {
+        Ok(codec) => codec,
+        Err(words) => return refusal(StatusCode::BAD_REQUEST, "InvalidArgument", &words),
+    };
+    let bucket = BucketRef::named(bucket);
+    let put = put_bucket_compression(&state.operations, &root(), &bucket, codec).await;
+    answered(put.map(|()| codec))
+}

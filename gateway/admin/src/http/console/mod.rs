@@ -1,0 +1,71 @@
+//! The web console: its pages, and the endpoints that only it uses.
+//!
+//! ```text
+//!   GET /                                     the page                                        public (`files`)
+//!   GET /console/FILE                         its assets
+//!   GET POST DELETE /console/v1/session       current session; sign in, sign out              (`session`)
+//!   POST /console/v1/sign                     signs a request that the page sends to the S3 port
+//!   POST /console/v1/links/BUCKET/KEY         a link to share                                 (`sign`)
+//!   GET /console/v1/rights                    what the session may do with a bucket           (`rights`)
+//!   GET /console/v1/public-access[/BUCKET]    which buckets are public                        (`public_access`)
+//!   GET /console/v1/clients                   settings for other clients                      (`clients`)
+//! ```
+//! For everything else, the console is an ordinary client of `/admin/v1/` and the S3 port.
+//!
+//! Always true:
+//! * objects are served from the S3 port's origin, never from this one, so an HTML object has no
+//!   privileges here;
+//! * a session can never do more than its access key.
+
+mod clients;
+mod files;
+mod public_access;
+mod rights;
+pub mod session;
+mod sign;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use axum::middleware::from_fn_with_state;
+use axum::routing::{get, post};
+use minikv_model::object::origin::Address;
+
+use super::{HttpState, audit, other_methods};
+
+/// The server details that the console needs.
+pub struct Console {
+    /// Where a browser finds the S3 port.
+    pub s3: Address,
+    /// The CA that clients must trust, if it is not in the system trust store.
+    pub ca: Option<String>,
+}
+
+const MAX_BODY_BYTES: usize = 64 << 10;
+
+pub fn routes(state: &Arc<HttpState>) -> Router<Arc<HttpState>> {
+    let recorded = Router::new()
+        .route(
+            "/console/v1/session",
+            get(session::show)
+                .post(session::sign_in)
+                .delete(session::sign_out),
+        )
+        .route("/console/v1/links/{bucket}/{*key}", post(sign::link))
+        .layer(from_fn_with_state(state.clone(), audit::record));
+    Router::new()
+        .route("/", get(files::page))
+        .route("/console/{*file}", get(files::file))
+        .route("/console/v1/sign", post(sign::sign))
+        .route("/console/v1/rights", get(rights::rights))
+        .route("/console/v1/public-access", get(public_access::of_all))
+        .route(
+            "/console/v1/public-access/{bucket}",
+            get(public_access::of_bucket),
+        )
+        .route("/console/v1/clients", get(clients::clients))
+        .merge(recorded)
+        .method_not_allowed_fallback(other_methods)
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+}

@@ -1,0 +1,40 @@
+//! Tells the console which buckets are public.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use minikv_service::ops;
+use minikv_service::tenancy::bucket::BucketRef;
+use serde_json::json;
+
+use super::session;
+use crate::http::wire::{Json, Path};
+use crate::http::{HttpState, quotas};
+
+pub async fn of_all(State(state): State<Arc<HttpState>>, parts: Parts) -> Response {
+    let caller = match session::caller(&state, &parts).await {
+        Ok(caller) => caller,
+        Err(refusal) => return session::refused(refusal),
+    };
+    match ops::public_buckets(&state.operations, &caller).await {
+        Ok(buckets) => Json(json!({ "buckets": buckets })).into_response(),
+        Err(error) => quotas::refused(&error),
+    }
+}
+
+pub async fn of_bucket(
+    State(state): State<Arc<HttpState>>,
+    Path(bucket): Path<String>,
+    parts: Parts,
+) -> Response {
+    let caller = match session::caller(&state, &parts).await {
+        Ok(caller) => caller,
+        Err(refusal) => return session::refused(refusal),
+    };
+    match ops::public_access(&state.operations, &caller, &BucketRef::named(bucket)).await {
+        Ok(access) => Json(access).into_response(),
+        Err(error) => quotas::refused(&error),
+    }
+}

@@ -1,0 +1,384 @@
+//! Console sessions.
+//!
+//! ```text
+//!   access key, secret key ── valid? ── token (auth::bearer) = ........................|............
+//!                                                               cookie, hidden from scripts  proof, kept by the page, sent as a header
+//! ```
+//! Together, the two halves form a token that is valid only on this port and only for the console.
+//! The server stores no session state.
+//!
+//! Always true:
+//! * neither half is usable without the other, because browsers send cookies to every port of a
+//!   host and for every page;
+//! * the proof header is accepted only from pages of this origin;
+//! * a session ends with its access key, or after 12 hours. Keys created in a session outlive it:
+//!   the user who signed in has the secret, and could have created them without the console;
+//! * a request from an expired session is rejected with `SessionEnded`, so that the page prompts
+//!   for a new sign-in.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN, SET_COOKIE};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use minikv_model::auth::authenticate::AuthError;
+use minikv_model::auth::bearer::{self, Audience};
+use minikv_model::auth::caller::{Caller, Transport};
+use minikv_model::auth::permit::{Action, Target, permit};
+use minikv_model::auth::principal::{Role, account_number};
+use minikv_model::auth::{basic, canonical};
+use serde::{Deserialize, Serialize};
+use zeroize::{Zeroize, Zeroizing};
+
+use crate::http::access::{self, Administrator, Refused};
+use crate::http::wire::Json;
+use crate::http::{HttpState, kv, refusal};
+
+/// The header with the page's half of the token.
+const PROOF: &str = "x-minikv-console";
+/// The length of that half: 132 bits of the signature. The cookie has the other 124.
+const PROOF_CHARS: usize = 22;
+const SECONDS: u64 = 12 * 3600;
+
+fn denied(words: &str) -> Refused {
+    ("AccessDenied", words.to_owned())
+}
+
+pub fn ended() -> Refused {
+    let words = "you are not signed in to the console, or your session has ended; sign in again";
+    ("SessionEnded", words.to_owned())
+}
+
+/// Cookies are not scoped by port, so two servers on one machine need different names.
+fn cookie_name(headers: &HeaderMap) -> String {
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
+    let port = host.and_then(|host| host.rsplit_once(':'));
+    let port = port.and_then(|(_, port)| port.parse::<u16>().ok());
+    port.map_or("minikv".to_owned(), |port| format!("minikv-{port}"))
+}
+
+/// The token of a request from the console. `None` if the request is from another client.
+pub fn token(parts: &Parts) -> Result<Option<Zeroizing<String>>, Refused> {
+    let headers = &parts.headers;
+    let Some(proof) = headers.get(PROOF) else {
+        return Ok(None);
+    };
+    if headers.contains_key(AUTHORIZATION) {
+        return Err(denied(
+            "a request cannot have both a console session and an Authorization header",
+        ));
+    }
+    own_page(parts)?;
+    match (cookie(headers), proof.to_str()) {
+        (Some(cookie), Ok(proof)) => Ok(Some(format!("{cookie}{proof}").into())),
+        _ => Err(ended()),
+    }
+}
+
+fn cookie(headers: &HeaderMap) -> Option<&str> {
+    let name = cookie_name(headers);
+    let lines = headers.get_all(COOKIE).iter();
+    let mut pairs = lines.flat_map(|line| line.to_str().unwrap_or_default().split(';'));
+    pairs.find_map(|pair| {
+        let (other, value) = pair.trim().split_once('=')?;
+        (other == name && !value.is_empty()).then_some(value)
+    })
+}
+
+/// The access key that a console request claims. It is not verified.
+pub fn claimed_key(headers: &HeaderMap) -> Option<String> {
+    headers.get(PROOF)?;
+    bearer::claimed_key(cookie(headers)?)
+}
+
+/// The access key of a failed sign-in, stored as an extension of the error response.
+#[derive(Clone)]
+pub struct Claimed(pub String);
+
+/// Rejects requests that a page from another origin could have caused.
+fn own_page(parts: &Parts) -> Result<(), Refused> {
+    // Browsers send Origin with all requests except reads.
+    let is_read = matches!(parts.method, Method::GET | Method::HEAD);
+    let is_named = is_read || parts.headers.contains_key(ORIGIN);
+    if is_named && kv::refuse_other_origins(&parts.headers).is_ok() {
+        return Ok(());
+    }
+    let words = "only the console itself may send this request. If it did, a proxy is rewriting the Host header; configure the proxy to forward the browser's Host header";
+    Err(("ForeignOrigin", words.to_owned()))
+}
+
+/// Authenticates a request from the console.
+pub async fn caller(state: &HttpState, parts: &Parts) -> Result<Caller, Refused> {
+    let token = token(parts)?.ok_or_else(|| denied("this endpoint is only for the console"))?;
+    let query = canonical::query_pairs(parts.uri.query().unwrap_or_default());
+    let query = query.map_err(|cause| ("InvalidURI", cause.to_string()))?;
+    let now = access::now();
+    let gate = &state.gate;
+    let token = (Audience::Console, token.as_str());
+    let who = gate.check_token(parts, &query, token, now).await?;
+    let who = gate.confirm(&who).await?;
+    Ok(gate.caller(parts, query, who, now))
+}
+
+pub fn refused((code, words): Refused) -> Response {
+    let status = match code {
+        "ServiceUnavailable" => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::FORBIDDEN,
+    };
+    refusal(status, code, &words)
+}
+
+/// The console's initial state.
+#[derive(Serialize)]
+struct Shown {
+    /// Where the browser finds the S3 port.
+    s3: Option<String>,
+    /// Whether a secret key is accepted over this connection.
+    private: bool,
+    session: Option<Session>,
+    /// Returned only once, at sign-in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    proof: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Session {
+    access_key: String,
+    user: String,
+    /// The tenant's account number. Users in different tenants can have the same name.
+    account: String,
+    root: bool,
+    /// In seconds since 1970.
+    ends: u64,
+    /// Actions on the server itself.
+    can: Vec<&'static str>,
+    region: String,
+    version: &'static str,
+    /// Whether the server is in a cluster.
+    cluster: bool,
+}
+
+/// The actions that console pages depend on, other than those on individual buckets.
+const ACTIONS: [Action; 10] = [
+    Action::ListAllMyBuckets,
+    Action::CreateBucket,
+    Action::ReadStatus,
+    Action::ManageCluster,
+    Action::ManageTenants,
+    Action::ManageUsers,
+    Action::ManagePolicies,
+    Action::ManageQuotas,
+    Action::ReadUsage,
+    Action::ReadAudit,
+];
+
+impl Session {
+    fn of(state: &HttpState, caller: &Caller, ends: u64) -> Session {
+        let may = |action: &Action| match action {
+            Action::ListAllMyBuckets | Action::CreateBucket => {
+                let target = Target::Service { bucket: None };
+                permit(caller, *action, &target, Default::default()).is_ok()
+            }
+            action => access::may(caller, *action),
+        };
+        Session {
+            access_key: caller.access_key.to_string(),
+            user: caller.user_name().to_owned(),
+            account: account_number(caller.tenant),
+            root: caller.role == Role::Root,
+            ends,
+            can: ACTIONS
+                .iter()
+                .filter(|one| may(one))
+                .map(|one| one.name())
+                .collect(),
+            region: state.operations.region().to_owned(),
+            version: env!("CARGO_PKG_VERSION"),
+            cluster: state.cluster.is_some(),
+        }
+    }
+}
+
+fn shown(state: &HttpState, parts: &Parts, session: Option<Session>) -> Shown {
+    let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
+    let console = state.console.as_ref();
+    Shown {
+        s3: host.and_then(|host| console?.s3.beside(host)),
+        private: state.gate.is_private(parts),
+        session,
+        proof: None,
+    }
+}
+
+pub async fn show(State(state): State<Arc<HttpState>>, parts: Parts) -> Response {
+    let session = match caller(&state, &parts).await {
+        Ok(caller) => {
+            let ends = caller.session.as_ref().map_or(0, |session| session.expires);
+            Some(Session::of(&state, &caller, ends))
+        }
+        Err(refusal @ ("ServiceUnavailable", _)) => return refused(refusal),
+        Err(_) => None,
+    };
+    Json(shown(&state, &parts, session)).into_response()
+}
+
+/// An access key and its secret. Deliberately does not implement `Debug`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Credentials {
+    access_key: String,
+    secret_key: String,
+}
+
+impl Drop for Credentials {
+    fn drop(&mut self) {
+        self.secret_key.zeroize();
+    }
+}
+
+pub async fn sign_in(
+    State(state): State<Arc<HttpState>>,
+    parts: Parts,
+    Json(given): Json<Credentials>,
+) -> Response {
+    match let_in(&state, &parts, &given).await {
+        Ok(response) => response,
+        Err(refusal) => {
+            let mut response = refused(refusal);
+            let claimed = Claimed(given.access_key.clone());
+            response.extensions_mut().insert(claimed);
+            response
+        }
+    }
+}
+
+async fn let_in(
+    state: &HttpState,
+    parts: &Parts,
+    given: &Credentials,
+) -> Result<Response, Refused> {
+    own_page(parts)?;
+    if !state.gate.is_private(parts) {
+        return Err(denied(
+            "secret keys are accepted only over HTTPS or from this machine, because they could be intercepted; start the server with --tls auto, or open the console through ssh -L 9001:localhost:9001 -L 9000:localhost:9000 SERVER",
+        ));
+    }
+    let (access_key, secret) = (given.access_key.as_str(), given.secret_key.as_str());
+    let identities = state.operations.identities();
+    let who = identities.verify(|keys| basic::check(access_key, secret, keys));
+    let who = who.await.map_err(|cause| match cause {
+        // Use the same error for both, so that it does not reveal which keys exist.
+        AuthError::UnknownKey(_) | AuthError::Signature => (
+            "SignInFailed",
+            "Incorrect access key or secret key.".to_owned(),
+        ),
+        cause => access::refused(&cause),
+    })?;
+    let who = state.gate.confirm(&who).await?;
+    let now = access::now();
+    let ends = now + SECONDS;
+    let ends = who.ends_ms().map_or(ends, |key| ends.min(key / 1000));
+    let token = Zeroizing::new(bearer::make(
+        Audience::Console,
+        access_key,
+        secret,
+        now,
+        ends,
+    ));
+    let (cookie, proof) = token.split_at(token.len() - PROOF_CHARS);
+    let caller = state.gate.caller(parts, Vec::new(), who.clone(), now);
+    let session = Session::of(state, &caller, ends);
+    let body = Shown {
+        proof: Some(proof.to_owned()),
+        ..shown(state, parts, Some(session))
+    };
+    let cookie = set_cookie(state, parts, cookie, ends.saturating_sub(now))?;
+    let mut response = ([(SET_COOKIE, cookie)], Json(body)).into_response();
+    response.extensions_mut().insert(Administrator::named(who));
+    Ok(response)
+}
+
+fn set_cookie(
+    state: &HttpState,
+    parts: &Parts,
+    value: &str,
+    seconds: u64,
+) -> Result<HeaderValue, Refused> {
+    let name = cookie_name(&parts.headers);
+    let is_secure = state.gate.speaks_tls() || Transport::of(&parts.extensions, false).0;
+    let secure = if is_secure { "; Secure" } else { "" };
+    let text =
+        format!("{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
+    let mut cookie =
+        HeaderValue::try_from(text).map_err(|error| ("InvalidArgument", error.to_string()))?;
+    cookie.set_sensitive(true);
+    Ok(cookie)
+}
+
+/// Clears the cookie; the page discards its half. The token remains valid until it expires for a
+/// client that has both halves.
+pub async fn sign_out(State(state): State<Arc<HttpState>>, parts: Parts) -> Response {
+    let cookie = own_page(&parts).and_then(|()| set_cookie(&state, &parts, "", 0));
+    let mut response = match cookie {
+        Ok(cookie) => ([(SET_COOKIE, cookie)], StatusCode::NO_CONTENT).into_response(),
+        Err(refusal) => return refused(refusal),
+    };
+    if let Ok(caller) = caller(&state, &parts).await {
+        let who = Administrator::named(caller.principal().clone());
+        response.extensions_mut().insert(who);
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn parts(method: &str, headers: &[(&'static str, &str)]) -> Parts {
+        let mut request = axum::http::Request::builder().method(method).uri("/");
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        request.body(()).unwrap().into_parts().0
+    }
+
+    const HOST: (&str, &str) = ("host", "localhost:9001");
+    const OWN: (&str, &str) = ("origin", "http://localhost:9001");
+    const HALF: (&str, &str) = ("x-minikv-console", "CD");
+    const COOKIE: (&str, &str) = ("cookie", "a=b; minikv-9001=AB; minikv-9101=XY");
+
+    #[test]
+    fn session_requires_cookie_proof_and_same_origin() {
+        let token = |method, headers: &[_]| {
+            let found = token(&parts(method, headers));
+            found
+                .map(|token| token.map(|token| token.to_string()))
+                .map_err(|(code, _)| code)
+        };
+        let whole = Ok(Some("ABCD".to_owned()));
+        assert_eq!(token("GET", &[HOST, COOKIE, HALF]), whole);
+        assert_eq!(token("POST", &[HOST, COOKIE, HALF, OWN]), whole);
+        // A browser sends the cookie automatically.
+        assert_eq!(token("GET", &[HOST, COOKIE]), Ok(None));
+        assert_eq!(token("GET", &[HOST, HALF]), Err("SessionEnded"));
+        assert_eq!(token("POST", &[HOST, COOKIE, HALF]), Err("ForeignOrigin"));
+        for other in ["http://localhost:9000", "https://evil.example", "null"] {
+            let origin = ("origin", other);
+            for method in ["GET", "POST"] {
+                let asked = token(method, &[HOST, COOKIE, HALF, origin]);
+                assert_eq!(asked, Err("ForeignOrigin"), "{other}");
+            }
+        }
+        // After sign-out, the cookie is present but empty.
+        let gone = ("cookie", "minikv-9001=");
+        assert_eq!(token("GET", &[HOST, gone, HALF]), Err("SessionEnded"));
+        let two = ("authorization", "Bearer ABCD");
+        assert_eq!(
+            token("GET", &[HOST, COOKIE, HALF, two]),
+            Err("AccessDenied")
+        );
+    }
+}

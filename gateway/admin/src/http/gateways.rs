@@ -1,0 +1,139 @@
+//! `/admin/v1/cluster/gateway-tokens`, and the requests that a gateway rejects because they need a
+//! node.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::{Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::Response;
+use futures::future::BoxFuture;
+use minikv_node::Node;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::cluster::{Invitation, alone};
+use super::wire::Path;
+use super::{HttpState, answer, refusal};
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GatewayToken {
+    pub number: u32,
+    /// Milliseconds since 1970.
+    pub made_ms: u64,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GatewayTokenList {
+    pub tokens: Vec<GatewayToken>,
+}
+
+/// A connected gateway, as shown by `cluster status`.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GatewayLine {
+    /// Hexadecimal ID. It changes on every start.
+    pub id: String,
+    /// The client-facing address, as the gateway itself reports it.
+    pub address: String,
+    /// Number of the token with which it joined.
+    pub token: u32,
+}
+
+impl GatewayLine {
+    pub(super) fn all(node: &Node) -> Vec<GatewayLine> {
+        let present = node.gateways().into_iter();
+        let present = present.map(|gateway| GatewayLine {
+            id: format!("{:016x}", gateway.id),
+            address: gateway.address,
+            token: gateway.token,
+        });
+        present.collect()
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct Revoked {
+    /// Number of the token.
+    revoked: u32,
+}
+
+/// Why a token could not be created, listed or revoked.
+pub enum NotDone {
+    NoSuchToken(String),
+    Other(String),
+}
+
+/// Creates, lists and revokes gateway join tokens. Implemented by the server.
+pub trait GatewayDesk: Send + Sync {
+    fn invite(&self) -> BoxFuture<'_, Result<Invitation, NotDone>>;
+    fn tokens(&self) -> BoxFuture<'_, Result<GatewayTokenList, NotDone>>;
+    fn revoke(&self, number: u32) -> BoxFuture<'_, Result<(), NotDone>>;
+}
+
+fn answered<T: Serialize>(done: Result<T, NotDone>) -> Response {
+    match done {
+        Ok(value) => answer(&value),
+        Err(NotDone::NoSuchToken(why)) => refusal(StatusCode::NOT_FOUND, "NoSuchToken", &why),
+        Err(NotDone::Other(why)) => {
+            refusal(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", &why)
+        }
+    }
+}
+
+pub async fn invite(State(state): State<Arc<HttpState>>) -> Response {
+    match &state.cluster {
+        Some(cluster) => answered(cluster.gateways.invite().await),
+        None => alone(),
+    }
+}
+
+pub async fn tokens(State(state): State<Arc<HttpState>>) -> Response {
+    match &state.cluster {
+        Some(cluster) => answered(cluster.gateways.tokens().await),
+        None => alone(),
+    }
+}
+
+pub async fn revoke(State(state): State<Arc<HttpState>>, Path(number): Path<u32>) -> Response {
+    let Some(cluster) = &state.cluster else {
+        return alone();
+    };
+    let done = cluster.gateways.revoke(number).await;
+    answered(done.map(|()| Revoked { revoked: number }))
+}
+
+/// Whether a request needs a node because gateways may not make this change.
+fn is_of_nodes(method: &Method, path: &str) -> bool {
+    const SHARED: [&str; 7] = [
+        "tenants",
+        "users",
+        "access-keys",
+        "policies",
+        "targets",
+        "sites",
+        "replication",
+    ];
+    let Some(path) = path.strip_prefix("/admin/v1/") else {
+        return false;
+    };
+    let changes = method != Method::GET;
+    path.starts_with("cluster/")
+        || path.starts_with("backups")
+        || path.starts_with("upkeep")
+        || (changes && SHARED.iter().any(|of| path.starts_with(of)))
+}
+
+/// Rejects node-only requests on a gateway with a clear error. A gateway has no data to maintain,
+/// and nodes do not let it change the cluster.
+pub async fn left_to_nodes(
+    State(state): State<Arc<HttpState>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let is_of_nodes = is_of_nodes(request.method(), request.uri().path());
+    if is_of_nodes && state.probes.node().is_gateway() {
+        let why = "this server is a gateway, which holds no data; send the command to a node: --http-endpoint http://NODE:9001";
+        return refusal(StatusCode::CONFLICT, "Gateway", why);
+    }
+    next.run(request).await
+}

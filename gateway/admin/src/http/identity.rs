@@ -1,0 +1,496 @@
+//! Tenants, users, access keys and policies.
+//!
+//! ```text
+//!   GET POST          /admin/v1/tenants             DELETE   /admin/v1/tenants/TENANT
+//!   GET POST          /admin/v1/users               DELETE   /admin/v1/users/USER                POST  .../enable  .../disable
+//!   GET POST          /admin/v1/access-keys         DELETE   /admin/v1/access-keys/KEY           POST  .../enable  .../disable  .../rotate  .../edit
+//!   GET               /admin/v1/policies            GET PUT DELETE   /admin/v1/policies/POLICY   POST  .../attach  .../detach
+//! ```
+//! `?tenant=` selects a tenant other than the caller's, and `?user=` selects a user. Requests and
+//! responses are JSON; a policy is sent verbatim.
+//!
+//! Always true: a secret key is returned only once, when it is created.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::extract::FromRequestParts;
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::response::Response;
+use bytes::Bytes;
+use minikv_model::auth::caller::Transport;
+use minikv_model::auth::policy::Dialect;
+use minikv_service::tenancy::identity::Identities;
+use minikv_service::tenancy::identity::access_keys::{KeyChange, MadeKey, NewKey};
+use minikv_service::tenancy::identity::change::{ChangeError, Life, UserRef};
+use minikv_service::tenancy::identity::list::{
+    KeyLine, PolicyDocument, PolicyLine, TenantLine, UserLine,
+};
+use minikv_service::tenancy::identity::rights::Rights;
+use minikv_service::tenancy::identity::users::NewUser;
+use minikv_service::tenancy::tenant::TenantSettings;
+use schemars::JsonSchema;
+use secrecy::{ExposeSecret, SecretString};
+use serde::{Deserialize, Serialize};
+
+use super::access::{Administrator, client_address};
+use super::change_error::ChangeErrorResponse;
+use super::wire::{Json, Path, Query};
+use super::{HttpState, refusal};
+
+// ---- requests ----
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct OfTenant {
+    /// Defaults to the caller's tenant.
+    tenant: Option<String>,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PolicyOptions {
+    /// Defaults to the caller's tenant.
+    tenant: Option<String>,
+    /// Defaults to `aws`, or to the dialect of the policy being replaced. A policy's dialect cannot
+    /// change.
+    dialect: Option<Dialect>,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct OfUser {
+    /// Defaults to the caller's tenant.
+    tenant: Option<String>,
+    user: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ToUser {
+    /// Defaults to the caller's tenant.
+    tenant: Option<String>,
+    user: String,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TenantRequest {
+    #[schemars(regex(pattern = WORD))]
+    pub name: String,
+    /// Gives the tenant its own bucket namespace, so other tenants can use the same names.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub own_names: bool,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserRequest {
+    #[schemars(regex(pattern = WORD))]
+    pub name: String,
+    /// Defaults to the caller's tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// Names of policies.
+    #[serde(default)]
+    pub policies: Vec<String>,
+}
+
+/// All fields are optional.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct KeyRequest {
+    /// Defaults to the caller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Defaults to the caller's tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// How long the key is valid. By default, it is valid until it is deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 3_155_760_000u64))]
+    pub expires_seconds: Option<u64>,
+    /// The text of a policy that restricts the key's permissions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy: Option<String>,
+    /// The dialect of `policy`. Defaults to `aws`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy_dialect: Option<Dialect>,
+    /// Set this to import a key that already exists elsewhere.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = "^[A-Za-z0-9_.@+-]{3,128}$"))]
+    pub access_key: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 8))]
+    pub secret_key: Option<String>,
+}
+
+/// Changes to an access key. All fields are optional.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct KeyEdit {
+    #[schemars(length(min = 8))]
+    secret_key: Option<String>,
+    /// Seconds from now until the key expires.
+    #[schemars(range(min = 1, max = 3_155_760_000u64))]
+    expires_seconds: Option<u64>,
+    /// The text of a policy.
+    policy: Option<String>,
+    /// The dialect of `policy`. Defaults to `aws`, or to the dialect of the policy being replaced.
+    policy_dialect: Option<Dialect>,
+}
+
+/// The pattern for tenant, user and policy names.
+const WORD: &str = "^[A-Za-z0-9_.@+-]{1,128}$";
+
+/// The last path segment, for users and access keys.
+#[derive(Clone, Copy, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Turn {
+    Enable,
+    Disable,
+}
+
+/// The last path segment, for policies.
+#[derive(Clone, Copy, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Give {
+    Attach,
+    Detach,
+}
+
+impl From<Turn> for Life {
+    fn from(turn: Turn) -> Life {
+        match turn {
+            Turn::Enable => Life::Enable,
+            Turn::Disable => Life::Disable,
+        }
+    }
+}
+
+// ---- responses ----
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Tenants {
+    pub tenants: Vec<TenantLine>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Users {
+    pub users: Vec<UserLine>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AccessKeys {
+    pub access_keys: Vec<KeyLine>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Policies {
+    pub policies: Vec<PolicyLine>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct KeyAnswer {
+    pub access_key: String,
+    /// Returned only in this response.
+    pub secret_key: String,
+}
+
+impl From<MadeKey> for KeyAnswer {
+    fn from(made: MadeKey) -> KeyAnswer {
+        KeyAnswer {
+            access_key: made.access_key,
+            secret_key: made.secret_key.expose_secret().to_owned(),
+        }
+    }
+}
+
+/// The action performed and its target.
+#[derive(Default, Serialize, JsonSchema)]
+pub struct Done {
+    /// `created`, `deleted`, `enabled` ...
+    done: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenant: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    access_key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policy: Option<String>,
+}
+
+impl Done {
+    fn new(done: &'static str) -> Done {
+        Done {
+            done,
+            ..Done::default()
+        }
+    }
+
+    fn with_tenant(self, name: String) -> Answer<Done> {
+        let tenant = Some(name);
+        Ok(Json(Done { tenant, ..self }))
+    }
+
+    fn with_user(self, name: String) -> Answer<Done> {
+        let user = Some(name);
+        Ok(Json(Done { user, ..self }))
+    }
+
+    fn with_key(self, access_key: String) -> Answer<Done> {
+        let access_key = Some(access_key);
+        Ok(Json(Done { access_key, ..self }))
+    }
+
+    fn with_policy(self, name: String) -> Answer<Done> {
+        let policy = Some(name);
+        Ok(Json(Done { policy, ..self }))
+    }
+}
+
+type Answer<T> = Result<Json<T>, ChangeErrorResponse>;
+
+/// The authenticated caller, with access to the directory.
+pub struct By {
+    pub(super) state: Arc<HttpState>,
+    pub(super) who: Administrator,
+    pub(super) address: Option<IpAddr>,
+    /// Whether the client uses TLS, to this server or to a trusted proxy.
+    pub(super) is_secure: bool,
+}
+
+impl By {
+    pub(super) fn directory(&self) -> &Identities {
+        self.state.identities()
+    }
+
+    pub(super) fn rights(&self) -> Rights<'_> {
+        self.who.rights()
+    }
+}
+
+impl FromRequestParts<Arc<HttpState>> for By {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, state: &Arc<HttpState>) -> Result<By, Response> {
+        let who = parts.extensions.get::<Administrator>().cloned();
+        let who = who.ok_or_else(|| {
+            let why = "this request must be signed";
+            refusal(StatusCode::FORBIDDEN, "AccessDenied", why)
+        })?;
+        Ok(By {
+            state: state.clone(),
+            who,
+            address: client_address(&parts.extensions),
+            is_secure: Transport::of(&parts.extensions, state.gate.speaks_tls()).0,
+        })
+    }
+}
+
+// ---- tenants ----
+
+pub async fn tenants(by: By) -> Answer<Tenants> {
+    let tenants = by.directory().tenants(by.rights()).await?;
+    Ok(Json(Tenants { tenants }))
+}
+
+pub async fn create_tenant(by: By, Json(new): Json<TenantRequest>) -> Answer<Done> {
+    let settings = TenantSettings {
+        own_names: new.own_names,
+    };
+    let made = by
+        .directory()
+        .create_tenant(by.rights(), &new.name, settings);
+    made.await?;
+    Done::new("created").with_tenant(new.name)
+}
+
+pub async fn delete_tenant(by: By, Path(name): Path<String>) -> Answer<Done> {
+    by.directory().delete_tenant(by.rights(), &name).await?;
+    Done::new("deleted").with_tenant(name)
+}
+
+// ---- users ----
+
+pub async fn users(by: By, Query(of): Query<OfTenant>) -> Answer<Users> {
+    let users = by.directory().users(by.rights(), of.tenant.as_deref());
+    Ok(Json(Users {
+        users: users.await?,
+    }))
+}
+
+pub async fn create_user(by: By, Json(new): Json<UserRequest>) -> Answer<Done> {
+    let user = NewUser {
+        tenant: new.tenant.as_deref(),
+        name: &new.name,
+        policies: &new.policies,
+    };
+    by.directory().create_user(by.rights(), user).await?;
+    Done::new("created").with_user(new.name)
+}
+
+async fn turn_user(by: By, of: OfTenant, name: String, life: Life) -> Answer<Done> {
+    let who = UserRef {
+        tenant: of.tenant.as_deref(),
+        name: &name,
+    };
+    by.directory().change_user(by.rights(), who, life).await?;
+    Done::new(life.word()).with_user(name)
+}
+
+pub async fn delete_user(
+    by: By,
+    Path(name): Path<String>,
+    Query(of): Query<OfTenant>,
+) -> Answer<Done> {
+    turn_user(by, of, name, Life::Delete).await
+}
+
+pub async fn change_user(
+    by: By,
+    Path((name, turn)): Path<(String, Turn)>,
+    Query(of): Query<OfTenant>,
+) -> Answer<Done> {
+    turn_user(by, of, name, turn.into()).await
+}
+
+// ---- access keys ----
+
+pub async fn access_keys(by: By, Query(of): Query<OfUser>) -> Answer<AccessKeys> {
+    let (tenant, user) = (of.tenant.as_deref(), of.user.as_deref());
+    let listed = by.directory().access_keys(by.rights(), tenant, user);
+    let mut access_keys = listed.await?;
+    let mut days = by.state.last_used.days().await;
+    for key in &mut access_keys {
+        key.last_used = days.remove(&key.access_key);
+    }
+    Ok(Json(AccessKeys { access_keys }))
+}
+
+pub async fn create_access_key(by: By, Json(new): Json<KeyRequest>) -> Answer<KeyAnswer> {
+    let own = by.who.who.member.as_ref().map(|member| &*member.user);
+    let Some(name) = new.user.as_deref().or(own) else {
+        let words = "specify the user for the new key: minikv access-key create --user NAME (minikv user create adds a user)";
+        return Err(ChangeError::Invalid(words.to_owned()).into());
+    };
+    let expires = new.expires_seconds;
+    let key = NewKey {
+        access_key: new.access_key.as_deref(),
+        secret_key: new.secret_key.map(SecretString::from),
+        expires_ms: expires.map(|seconds| by.directory().in_seconds(seconds)),
+        policy: new.policy.as_deref(),
+        policy_dialect: new.policy_dialect,
+    };
+    let who = UserRef {
+        tenant: new.tenant.as_deref(),
+        name,
+    };
+    let made = by.directory().create_key(by.rights(), who, key).await?;
+    Ok(Json(made.into()))
+}
+
+async fn turn_key(by: By, access_key: String, life: Life) -> Answer<Done> {
+    let done = by.directory().change_key(by.rights(), &access_key, life);
+    done.await?;
+    Done::new(life.word()).with_key(access_key)
+}
+
+pub async fn delete_access_key(by: By, Path(key): Path<String>) -> Answer<Done> {
+    turn_key(by, key, Life::Delete).await
+}
+
+pub async fn change_access_key(by: By, Path((key, turn)): Path<(String, Turn)>) -> Answer<Done> {
+    turn_key(by, key, turn.into()).await
+}
+
+pub async fn rotate_access_key(by: By, Path(key): Path<String>) -> Answer<KeyAnswer> {
+    let made = by.directory().rotate_key(by.rights(), &key).await?;
+    Ok(Json(made.into()))
+}
+
+pub async fn edit_access_key(
+    by: By,
+    Path(key): Path<String>,
+    Json(edit): Json<KeyEdit>,
+) -> Answer<Done> {
+    let expires = edit.expires_seconds;
+    let change = KeyChange {
+        secret_key: edit.secret_key.map(SecretString::from),
+        expires_ms: expires.map(|seconds| by.directory().in_seconds(seconds)),
+        policy: edit.policy.as_deref(),
+        policy_dialect: edit.policy_dialect,
+    };
+    by.directory().edit_key(by.rights(), &key, change).await?;
+    Done::new("edited").with_key(key)
+}
+
+// ---- policies ----
+
+pub async fn policies(by: By, Query(of): Query<OfTenant>) -> Answer<Policies> {
+    let policies = by.directory().policies(by.rights(), of.tenant.as_deref());
+    Ok(Json(Policies {
+        policies: policies.await?,
+    }))
+}
+
+pub async fn policy(
+    by: By,
+    Path(name): Path<String>,
+    Query(of): Query<OfTenant>,
+) -> Answer<PolicyDocument> {
+    let tenant = of.tenant.as_deref();
+    let found = by.directory().policy(by.rights(), tenant, &name).await?;
+    Ok(Json(found))
+}
+
+pub async fn put_policy(
+    by: By,
+    Path(name): Path<String>,
+    Query(of): Query<PolicyOptions>,
+    body: Bytes,
+) -> Answer<Done> {
+    let tenant = of.tenant.as_deref();
+    let put = by
+        .directory()
+        .put_policy(by.rights(), tenant, &name, &body, of.dialect);
+    put.await?;
+    Done::new("put").with_policy(name)
+}
+
+pub async fn delete_policy(
+    by: By,
+    Path(name): Path<String>,
+    Query(of): Query<OfTenant>,
+) -> Answer<Done> {
+    let tenant = of.tenant.as_deref();
+    let deleted = by.directory().delete_policy(by.rights(), tenant, &name);
+    deleted.await?;
+    Done::new("deleted").with_policy(name)
+}
+
+pub async fn change_policy(
+    by: By,
+    Path((name, give)): Path<(String, Give)>,
+    Query(of): Query<ToUser>,
+) -> Answer<Done> {
+    let (attach, word) = match give {
+        Give::Attach => (true, "attached"),
+        Give::Detach => (false, "detached"),
+    };
+    let who = UserRef {
+        tenant: of.tenant.as_deref(),
+        name: &of.user,
+    };
+    let given = by
+        .directory()
+        .attach_policy(by.rights(), who, &name, attach);
+    given.await?;
+    Done {
+        user: Some(of.user),
+        ..Done::new(word)
+    }
+    .with_policy(name)
+}

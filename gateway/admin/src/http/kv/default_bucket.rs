@@ -1,0 +1,61 @@
+//! `/_minikv/default-bucket`: tells the command line where the caller's bare keys are stored. `PUT` also creates that bucket.
+//!
+//! Both ports serve it, because a command may know the address of only one. It is internal to the command line, so the OpenAPI
+//! document does not list it.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::response::Response;
+use axum::routing::get;
+use minikv_service::kv::{self, KeyName};
+use minikv_service::ops;
+use serde::{Deserialize, Serialize};
+
+use super::answer::json;
+use super::told::Told;
+use super::{Refusal, answered};
+use crate::http::{HttpState, other_methods};
+
+pub const PATH: &str = "/_minikv/default-bucket";
+
+#[derive(Serialize, Deserialize)]
+pub struct DefaultBucket {
+    pub name: String,
+    pub exists: bool,
+}
+
+pub fn routes() -> Router<Arc<HttpState>> {
+    Router::new()
+        .route(PATH, get(find).put(create))
+        .method_not_allowed_fallback(other_methods)
+}
+
+fn response(ops::DefaultBucket { name, exists }: ops::DefaultBucket) -> Result<Response, Refusal> {
+    json(&DefaultBucket { name, exists })
+}
+
+async fn find(State(state): State<Arc<HttpState>>, request: Request) -> Response {
+    answered(state, request, "GetDefaultBucket", |call| async move {
+        response(kv::default_bucket(call.ops(), &call.asker.caller).await?)
+    })
+    .await
+}
+
+async fn create(State(state): State<Arc<HttpState>>, request: Request) -> Response {
+    answered(state, request, "CreateBucket", |call| async move {
+        let bucket = kv::ensure_default_bucket(call.ops(), &call.asker.caller).await?;
+        let name = KeyName {
+            bucket: bucket.name.clone(),
+            key: String::new(),
+        };
+        let mut response = response(bucket)?;
+        response.extensions_mut().insert(Told {
+            caller: Some(call.asker.caller),
+            ..Told::new("CreateBucket", Some(name))
+        });
+        Ok(response)
+    })
+    .await
+}

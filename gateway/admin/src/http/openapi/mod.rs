@@ -1,0 +1,401 @@
+//! `/admin/v1/openapi.json`: an OpenAPI 3.1 description of this port, generated from the handlers'
+//! types.
+//!
+//! Always true: it lists exactly the routes of the router. A test enforces this.
+
+mod keys;
+mod operations;
+pub mod rules;
+
+use std::sync::LazyLock;
+
+use axum::http::Method;
+use axum::response::{IntoResponse, Response};
+use minikv_model::auth::action::Action;
+use schemars::generate::{SchemaGenerator, SchemaSettings};
+use schemars::{JsonSchema, Schema};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::actions;
+use super::wire::Json;
+
+type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
+
+/// One method of one route.
+struct Operation {
+    /// Its name in generated clients.
+    id: &'static str,
+    method: Method,
+    path: &'static str,
+    about: &'static str,
+    query: Option<SchemaOf>,
+    /// Query parameters that this method requires.
+    needs: &'static [&'static str],
+    /// Path parameters that accept only certain values.
+    places: Vec<(&'static str, SchemaOf)>,
+    /// Name, description and value pattern of each header.
+    headers: &'static [(&'static str, &'static str, &'static str)],
+    body: Option<SchemaOf>,
+    /// Whether the body is arbitrary bytes.
+    takes_bytes: bool,
+    /// The response schema. `None` means a text response.
+    answer: Option<SchemaOf>,
+    /// The media type of a text response.
+    kind: &'static str,
+    /// The schema of one line of a streaming response, if a parameter can request one.
+    line: Option<SchemaOf>,
+    /// Success status codes.
+    done: &'static [u16],
+    /// Error status codes other than those that any signed request can get.
+    errors: &'static [u16],
+}
+
+fn operation(
+    id: &'static str,
+    method: Method,
+    path: &'static str,
+    about: &'static str,
+) -> Operation {
+    Operation {
+        id,
+        method,
+        path,
+        about,
+        query: None,
+        needs: &[],
+        places: Vec::new(),
+        headers: &[],
+        body: None,
+        takes_bytes: false,
+        answer: None,
+        kind: "text/plain",
+        line: None,
+        done: &[200],
+        errors: &[],
+    }
+}
+
+impl Operation {
+    fn query<T: JsonSchema>(mut self) -> Operation {
+        self.query = Some(T::json_schema);
+        self
+    }
+
+    fn needs(mut self, names: &'static [&'static str]) -> Operation {
+        self.needs = names;
+        self
+    }
+
+    fn place<T: JsonSchema>(mut self, name: &'static str) -> Operation {
+        self.places.push((name, T::json_schema));
+        self
+    }
+
+    fn body<T: JsonSchema>(mut self) -> Operation {
+        self.body = Some(SchemaGenerator::subschema_for::<T>);
+        self
+    }
+
+    fn answers<T: JsonSchema>(mut self) -> Operation {
+        self.answer = Some(SchemaGenerator::subschema_for::<T>);
+        self
+    }
+
+    fn or_lines<T: JsonSchema>(mut self) -> Operation {
+        self.line = Some(SchemaGenerator::subschema_for::<T>);
+        self
+    }
+
+    fn text(mut self, kind: &'static str) -> Operation {
+        self.kind = kind;
+        self
+    }
+
+    fn or(mut self, errors: &'static [u16]) -> Operation {
+        self.errors = errors;
+        self
+    }
+
+    fn is_open(&self) -> bool {
+        !self.path.starts_with("/admin/") && !self.is_of_keys()
+    }
+
+    fn is_of_keys(&self) -> bool {
+        self.path.starts_with("/kv/")
+    }
+
+    fn is_probe(&self) -> bool {
+        self.is_open() && self.path != "/metrics"
+    }
+
+    fn describe(&self, requests: &mut SchemaGenerator, answers: &mut SchemaGenerator) -> Value {
+        let mut parameters = Vec::new();
+        for name in self.path.split('{').skip(1) {
+            let name = name.split('}').next().unwrap_or_default();
+            let place = self.places.iter().find(|(place, _)| *place == name);
+            let schema = match place {
+                Some((_, schema)) => schema(requests).to_value(),
+                None => json!({ "type": "string", "minLength": 1 }),
+            };
+            parameters.push(parameter("path", name, true, schema));
+        }
+        if let Some(query) = self.query {
+            let schema = query(requests).to_value();
+            let required = schema["required"].as_array();
+            for (name, schema) in schema["properties"].as_object().into_iter().flatten() {
+                let is_required = self.needs.contains(&name.as_str())
+                    || required.is_some_and(|names| names.iter().any(|one| one == name));
+                parameters.push(parameter(
+                    "query",
+                    name,
+                    is_required,
+                    without_null(schema.clone()),
+                ));
+            }
+        }
+        for (name, about, pattern) in self.headers {
+            let schema = json!({ "type": "string", "pattern": pattern });
+            let mut header = parameter("header", name, false, schema);
+            header["description"] = (*about).into();
+            parameters.push(header);
+        }
+        let mut described = json!({
+            "operationId": self.id,
+            "summary": self.about,
+            "parameters": parameters,
+            "responses": self.responses(answers),
+        });
+        if let Some(body) = self.body {
+            described["requestBody"] = json!({
+                "required": true,
+                "content": { "application/json": { "schema": body(requests) } },
+            });
+        }
+        if self.takes_bytes {
+            described["requestBody"] = json!({ "content": { "application/octet-stream": {} } });
+        }
+        if self.is_open() {
+            described["security"] = json!([]);
+        } else if self.is_of_keys() {
+            described["security"] =
+                json!([{ "signature": [] }, { "secret": [] }, { "token": [] }, {}]);
+            let who = "Requires the same permissions as the equivalent S3 request, from the caller's policies or the bucket policy.";
+            described["description"] = who.into();
+        } else {
+            let who = match actions::of_route(&self.method, self.path) {
+                Some(action @ (Action::ReadUsage | Action::ReadAudit)) => format!(
+                    "Requires `{}` for the caller's own tenant, or `{}` for all tenants.",
+                    action.name(),
+                    actions::of_all_tenants(Some(action)).name(),
+                ),
+                Some(action) => format!("Requires `{}`.", action.name()),
+                None if actions::OF_ALL.contains(&self.path) => {
+                    "Available to any access key.".to_owned()
+                }
+                None => "Requires the root key.".to_owned(),
+            };
+            described["description"] = who.into();
+        }
+        described
+    }
+
+    fn responses(&self, answers: &mut SchemaGenerator) -> Map<String, Value> {
+        let mut content = match self.answer {
+            Some(answer) => json!({ "application/json": { "schema": answer(answers) } }),
+            None => json!({ self.kind: { "schema": { "type": "string" } } }),
+        };
+        if let Some(line) = self.line {
+            content["application/x-ndjson"] = json!({ "schema": line(answers) });
+            content["text/event-stream"] = json!({ "schema": { "type": "string" } });
+        }
+        let mut all = Map::new();
+        for status in self.done {
+            let mut done = json!({ "description": "success" });
+            // These have no body.
+            if ![204, 304].contains(status) {
+                done["content"] = content.clone();
+            }
+            all.insert(status.to_string(), done);
+        }
+        let always: &[u16] = if self.is_open() {
+            &[]
+        } else {
+            &[400, 403, 503]
+        };
+        for status in always.iter().chain(self.errors) {
+            let about = match status {
+                400 => "the request is invalid",
+                403 => "the signature is invalid or missing, or the caller is not authorized",
+                404 => "the resource does not exist",
+                409 => "the request conflicts with the current state",
+                410 => "the changes after this token are no longer retained; list the keys again",
+                412 => "a condition failed; `revision` is the current revision",
+                413 => "the request is too large",
+                416 => "the range starts after the end of the value",
+                500 => "the stored value is corrupt",
+                507 => "the disk is full, or a quota is exceeded",
+                _ => "temporarily unavailable; try again",
+            };
+            let content = match self.is_probe() {
+                true => json!({ "text/plain": { "schema": { "type": "string" } } }),
+                false => json!({
+                    "application/json": { "schema": answers.subschema_for::<Refusal>() },
+                }),
+            };
+            let refusal = json!({ "description": about, "content": content });
+            all.insert(status.to_string(), refusal);
+        }
+        all
+    }
+}
+
+fn parameter(place: &str, name: &str, required: bool, schema: Value) -> Value {
+    json!({ "name": name, "in": place, "required": required, "schema": schema })
+}
+
+/// A URL cannot express null, so null parameters are omitted instead.
+fn without_null(mut schema: Value) -> Value {
+    if let Some(types) = schema["type"].as_array() {
+        let mut types = types.iter().filter(|one| *one != "null");
+        schema["type"] = types.next().cloned().unwrap_or_default();
+    }
+    if let Some(schema) = schema.as_object_mut() {
+        schema.remove("default");
+    }
+    schema
+}
+
+/// The body of every error response.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Refusal {
+    pub error: Why,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Why {
+    /// Machine-readable error code.
+    pub code: String,
+    /// Human-readable description of what failed and what to do.
+    pub message: String,
+    /// The command, header or parameter that fixes the problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fix: Option<String>,
+    /// For a failed condition: the key's current revision, or null if the key does not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<Option<String>>,
+    /// The item in the document that caused the error, such as `if[0]`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<String>,
+}
+
+pub fn document() -> Value {
+    let settings = SchemaSettings::draft2020_12().with(|settings| {
+        settings.definitions_path = "/components/schemas".into();
+        settings.meta_schema = None;
+    });
+    let mut requests = settings.clone().for_deserialize().into_generator();
+    let mut answers = settings.for_serialize().into_generator();
+    let mut paths = Map::new();
+    for operation in operations::all().into_iter().chain(keys::all()) {
+        let path = paths.entry(operation.path).or_insert_with(|| json!({}));
+        let method = operation.method.as_str().to_lowercase();
+        path[method] = operation.describe(&mut requests, &mut answers);
+    }
+    let mut schemas = answers.take_definitions(true);
+    schemas.extend(requests.take_definitions(true));
+    json!({
+        "openapi": "3.1.0",
+        "info": {
+            "title": "minikv",
+            "version": "1",
+            "description": "The HTTP port. Requests to /admin/ are signed with Signature Version 4, as for AWS, for the service minikv in \
+                            any region; the signature covers the body. Fields are added, but never renamed or removed.",
+        },
+        "security": [{ "signature": [] }],
+        "paths": paths,
+        "components": {
+            "schemas": schemas,
+            "securitySchemes": {
+                "signature": {
+                    "type": "apiKey",
+                    "in": "header",
+                    "name": "Authorization",
+                    "description": "AWS4-HMAC-SHA256. The path is percent-encoded once for signing, as for S3.",
+                    "x-amazon-apigateway-authtype": "awsSigv4",
+                },
+                "secret": {
+                    "type": "http",
+                    "scheme": "basic",
+                    "description": "Access key and secret key, over HTTPS or from this machine",
+                },
+                "token": {
+                    "type": "http",
+                    "scheme": "bearer",
+                    "description": "A token from `minikv access-key token`, over HTTPS or from this machine",
+                },
+            },
+        },
+    })
+}
+
+pub async fn answer() -> Response {
+    static DOCUMENT: LazyLock<Value> = LazyLock::new(document);
+    Json(&*DOCUMENT).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// The path and method of every route, parsed from the router's source.
+    fn routes() -> BTreeSet<(String, String)> {
+        let source = include_str!("../mod.rs");
+        let source = source.split("fn json(").next().unwrap();
+        let mut routes = BTreeSet::new();
+        for route in source.split(".route(").skip(1) {
+            // `{*key}` matches slashes too.
+            let path = route.split('"').nth(1).unwrap().replace("{*", "{");
+            for method in ["get", "post", "put", "patch", "delete"] {
+                let calls = route.match_indices(&format!("{method}(")).any(|(at, _)| {
+                    !route[..at].ends_with(|c: char| c.is_alphanumeric() || "_:".contains(c))
+                });
+                if calls {
+                    routes.insert((path.clone(), method.to_owned()));
+                }
+            }
+        }
+        routes
+    }
+
+    #[test]
+    fn document_describes_exactly_the_routes_of_the_router() {
+        let document = document();
+        let mut described = BTreeSet::new();
+        for (path, methods) in document["paths"].as_object().unwrap() {
+            for method in methods.as_object().unwrap().keys() {
+                described.insert((path.clone(), method.clone()));
+            }
+        }
+        assert_eq!(described, routes());
+    }
+
+    /// Each name becomes a type or function in generated clients.
+    #[test]
+    fn names_in_generated_clients_are_unique_and_readable() {
+        let mut ids = BTreeSet::new();
+        for operation in operations::all().into_iter().chain(keys::all()) {
+            assert!(ids.insert(operation.id), "{} is used twice", operation.id);
+        }
+        let document = document();
+        let schemas = document["components"]["schemas"].as_object().unwrap();
+        for name in schemas.keys() {
+            // A name like `Group2` means that two types share a name. Rename one with
+            // #[schemars(rename = "...")].
+            assert!(!name.ends_with(|c: char| c.is_ascii_digit()), "{name}");
+        }
+    }
+}

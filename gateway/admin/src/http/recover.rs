@@ -1,0 +1,114 @@
+//! `/admin/v1/cluster/recover?lost=2,3`: GET shows the effect of giving up these nodes, and POST
+//! does it. POST must specify the incarnation that GET returned, so that an operator confirms only
+//! a plan they have seen.
+//!
+//! A node without a majority serves this route too (`serve::cluster::waiting`).
+//!
+//! Always true: fields are added, but never renamed or removed.
+
+use std::sync::Arc;
+
+use axum::extract::{Query, State};
+use axum::http::{Method, StatusCode, Uri};
+use axum::response::Response;
+use minikv_node::{Node, RecoveryPlan, RecoveryRefused};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::cluster::alone;
+use super::{HttpState, answer, refusal};
+
+pub const PATH: &str = "/admin/v1/cluster/recover";
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Recovery {
+    pub incarnation: u64,
+    pub lost: Vec<u64>,
+    /// The surviving nodes.
+    pub survivors: Vec<u64>,
+    pub groups: Vec<Group>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "GroupRecovery")]
+pub struct Group {
+    pub group: u16,
+    /// The node that leads it into the new incarnation.
+    pub node: u64,
+    pub members: Vec<u64>,
+    /// All writes up to this time are present, in milliseconds since 1970. Absent if unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub complete_until_ms: Option<u64>,
+    /// The number of large objects whose data was only on the lost nodes.
+    pub missing_contents: u64,
+}
+
+impl From<RecoveryPlan> for Recovery {
+    fn from(plan: RecoveryPlan) -> Recovery {
+        let groups = plan.groups.into_iter().map(|one| Group {
+            group: one.group,
+            node: one.node,
+            members: one.members,
+            complete_until_ms: one.complete_until_ms,
+            missing_contents: one.missing_contents,
+        });
+        Recovery {
+            incarnation: plan.incarnation,
+            lost: plan.lost,
+            survivors: plan.survivors,
+            groups: groups.collect(),
+        }
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub struct Asked {
+    /// Comma-separated node IDs.
+    #[schemars(regex(pattern = "^[0-9]{1,9}(,[0-9]{1,9})*$"))]
+    lost: String,
+    /// Required for POST: the incarnation that GET returned.
+    incarnation: Option<u64>,
+}
+
+pub async fn plan(State(state): State<Arc<HttpState>>, uri: Uri) -> Response {
+    for_cluster(&state, &Method::GET, &uri).await
+}
+
+pub async fn run(State(state): State<Arc<HttpState>>, uri: Uri) -> Response {
+    for_cluster(&state, &Method::POST, &uri).await
+}
+
+async fn for_cluster(state: &HttpState, method: &Method, uri: &Uri) -> Response {
+    match &state.cluster {
+        Some(_) => answer_for(state.probes.node(), method, uri).await,
+        None => alone(),
+    }
+}
+
+/// Serves a request that is signed with the root key.
+pub async fn answer_for(node: &Node, method: &Method, uri: &Uri) -> Response {
+    let bad = |why: &str| refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why);
+    let Ok(Query(asked)) = Query::<Asked>::try_from_uri(uri) else {
+        return bad("specify the lost nodes: ?lost=2,3");
+    };
+    let lost = asked.lost.split(',').map(|node| node.trim().parse());
+    let Ok(lost) = lost.collect::<Result<Vec<u64>, _>>() else {
+        return bad("specify nodes by the IDs shown in the cluster status: ?lost=2,3");
+    };
+    let done = match (method, asked.incarnation) {
+        (&Method::GET, _) => node.plan_recovery(&lost).await,
+        (&Method::POST, Some(incarnation)) => node.give_up_nodes(&lost, incarnation).await,
+        _ => return bad("specify the incarnation returned by a GET of this path"),
+    };
+    match done {
+        Ok(plan) => answer(&Recovery::from(plan)),
+        Err(error) => {
+            let (status, code) = match &error {
+                RecoveryRefused::NoSuchNode { .. } => (StatusCode::NOT_FOUND, "NoSuchNode"),
+                RecoveryRefused::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, "InternalError"),
+                _ => (StatusCode::CONFLICT, "Conflict"),
+            };
+            refusal(status, code, &error.to_string())
+        }
+    }
+}

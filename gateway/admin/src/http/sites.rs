@@ -1,0 +1,100 @@
+//! Sites: remote stores that buckets can be replicated to.
+//!
+//! ```text
+//!   GET               /admin/v1/sites
+//!   PUT, DELETE       /admin/v1/sites/SITE
+//!   POST              /admin/v1/sites/SITE/test
+//! ```
+//! Always true: these routes require the root key, and never return a secret key.
+
+use minikv_service::outbound::site::{NewSite, SiteLine};
+use schemars::JsonSchema;
+use secrecy::SecretString;
+use serde::{Deserialize, Serialize};
+
+use super::change_error::ChangeErrorResponse;
+use super::identity::By;
+use super::wire::{Json, Path, Query};
+
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SiteRequest {
+    /// `http://HOST:PORT`, or https.
+    pub endpoint: String,
+    pub access_key: String,
+    pub secret_key: String,
+    /// Defaults to `us-east-1`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// PEM certificates to trust instead of the system CAs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
+    /// The tenants whose buckets may use the site. Defaults to all tenants.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tenants: Vec<String>,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "DeletingSite")]
+pub struct Deleting {
+    /// Delete the site even if bucket rules refer to it.
+    #[serde(default)]
+    force: bool,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Sites {
+    pub sites: Vec<SiteLine>,
+}
+
+/// The action performed and the site.
+#[derive(Serialize, JsonSchema)]
+pub struct SiteDone {
+    /// `created`, `replaced`, `deleted` or `tested`.
+    done: &'static str,
+    site: String,
+}
+
+pub async fn all(by: By) -> Result<Json<Sites>, ChangeErrorResponse> {
+    let sites = by.outbound().sites().await?;
+    Ok(Json(Sites { sites }))
+}
+
+pub async fn define(
+    by: By,
+    Path(site): Path<String>,
+    Json(new): Json<SiteRequest>,
+) -> Result<Json<SiteDone>, ChangeErrorResponse> {
+    let new = NewSite {
+        endpoint: new.endpoint,
+        region: new.region,
+        access_key: new.access_key,
+        secret_key: SecretString::from(new.secret_key),
+        ca: new.ca,
+        tenants: new.tenants,
+    };
+    let done = match by.outbound().define_site(&site, &new).await? {
+        true => "replaced",
+        false => "created",
+    };
+    by.operations().replications().look();
+    Ok(Json(SiteDone { done, site }))
+}
+
+pub async fn delete(
+    by: By,
+    Path(site): Path<String>,
+    Query(how): Query<Deleting>,
+) -> Result<Json<SiteDone>, ChangeErrorResponse> {
+    by.outbound().delete_site(&site, how.force).await?;
+    by.operations().replications().look();
+    let done = "deleted";
+    Ok(Json(SiteDone { done, site }))
+}
+
+pub async fn test(by: By, Path(site): Path<String>) -> Result<Json<SiteDone>, ChangeErrorResponse> {
+    by.outbound().test_site(&site).await?;
+    let done = "tested";
+    Ok(Json(SiteDone { done, site }))
+}

@@ -1,0 +1,159 @@
+//! A bucket in another store as a backup destination.
+//!
+//! Always true: its address and keys never come from the AWS environment variables, which may refer
+//! to the store being backed up.
+
+use std::ops::Range;
+use std::path::PathBuf;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use clap::Args;
+use http::Method;
+use md5::{Digest, Md5};
+use minikv_model::config::Environment;
+use minikv_model::config::Secret;
+
+use super::place::{Files, MAX_FILE_BYTES};
+use crate::client::body::Content;
+use crate::client::endpoint::Endpoint;
+use crate::client::{Call, Client, Side};
+use crate::exit::{Exit, Failure};
+use crate::profile::Profile;
+use crate::target::{Keys, Target};
+
+const ENDPOINT: &str = "MINIKV_BACKUP_ENDPOINT";
+const ACCESS_KEY: &str = "MINIKV_BACKUP_ACCESS_KEY";
+const SECRET_KEY: &str = "MINIKV_BACKUP_SECRET_KEY";
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "For s3://")]
+pub struct BucketArgs {
+    /// Endpoint of the S3 store that holds the backups [env: MINIKV_BACKUP_ENDPOINT]
+    #[arg(long, value_name = "URL")]
+    store_endpoint: Option<String>,
+    /// AWS profile with the backup store's credentials and region [env: MINIKV_BACKUP_ACCESS_KEY, MINIKV_BACKUP_SECRET_KEY]
+    #[arg(long, value_name = "NAME")]
+    store_profile: Option<String>,
+    /// Region of the backup store; defaults to the profile's region, or the region that the store reports
+    #[arg(long, value_name = "REGION")]
+    store_region: Option<String>,
+    /// Trust only this CA or certificate (a PEM file) for the backup store
+    #[arg(long, value_name = "FILE")]
+    store_ca_cert: Option<PathBuf>,
+}
+
+impl BucketArgs {
+    /// Also returns the profile's region.
+    fn keys(&self, environment: &Environment) -> Result<(Keys, Option<String>), Failure> {
+        if let Some(name) = &self.store_profile {
+            let profile = Profile::read(name, environment)?;
+            return Ok((profile.keys()?, profile.region()));
+        }
+        let access_key = environment.get_or_file(ACCESS_KEY)?;
+        let Some(((access_key, _), (secret_key, _))) =
+            access_key.zip(environment.get_or_file(SECRET_KEY)?)
+        else {
+            let what = "no credentials for the backup store";
+            return Err(Failure::new(Exit::Denied, what).fix(format!(
+                "pass an AWS profile with --store-profile NAME, or set {ACCESS_KEY} and {SECRET_KEY}"
+            )));
+        };
+        let keys = Keys {
+            access_key,
+            secret_key: Secret::new(secret_key),
+            session_token: None,
+            from: format!("the environment ({ACCESS_KEY})"),
+        };
+        Ok((keys, None))
+    }
+}
+
+pub struct Bucket {
+    client: Client,
+    pub endpoint: Endpoint,
+    pub name: String,
+    /// Empty, or ends with a slash.
+    pub prefix: String,
+}
+
+impl Bucket {
+    /// `path`: BUCKET or BUCKET/PREFIX.
+    pub fn find(
+        path: &str,
+        args: &BucketArgs,
+        environment: &Environment,
+    ) -> Result<Bucket, Failure> {
+        let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
+        let endpoint = args.store_endpoint.as_deref().or(environment.get(ENDPOINT));
+        let Some(endpoint) = endpoint.filter(|_| !name.is_empty()) else {
+            let what = format!("s3://{path} needs a bucket name and the endpoint of its store");
+            let fix = "s3://BUCKET/PREFIX --store-endpoint https://s3.eu-central-1.amazonaws.com";
+            return Err(Failure::new(Exit::Usage, what).fix(fix));
+        };
+        let endpoint: Endpoint = endpoint.parse()?;
+        let (keys, region) = args.keys(environment)?;
+        let region = args.store_region.clone().or(region);
+        let ca_cert = args.store_ca_cert.as_deref();
+        let target = Target::other(endpoint.clone(), keys, region, ca_cert, environment);
+        let parts = prefix.split('/').filter(|part| !part.is_empty());
+        Ok(Bucket {
+            client: Client::other(Side::Backups, target)?,
+            endpoint,
+            name: name.to_owned(),
+            prefix: parts.flat_map(|part| [part, "/"]).collect(),
+        })
+    }
+
+    fn call(&self, method: Method, file: &str) -> Call {
+        let key = format!("{}{file}", self.prefix);
+        Call::new(method).bucket(&self.name).key(&key)
+    }
+
+    /// Sends Content-MD5, which every store checks.
+    pub async fn write(&self, file: &str, bytes: Bytes) -> Result<(), Failure> {
+        let md5 = BASE64.encode(Md5::digest(&bytes));
+        let call = self.call(Method::PUT, file).header("content-md5", md5);
+        let sent = self.client.send(call.content(Content::Bytes(bytes), None));
+        sent.await.map(drop)
+    }
+
+    pub async fn read(&self, file: &str, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
+        let mut call = self.call(Method::GET, file);
+        if let Some(Range { start, end }) = range {
+            call = call.header("range", format!("bytes={start}-{}", end.saturating_sub(1)));
+        }
+        self.client.download(call, MAX_FILE_BYTES as usize).await
+    }
+
+    pub async fn delete(&self, file: &str) -> Result<(), Failure> {
+        let sent = self.client.send(self.call(Method::DELETE, file));
+        sent.await.map(drop)
+    }
+
+    pub async fn list(&self, folder: &str) -> Result<Files, Failure> {
+        let first = Call::new(Method::GET)
+            .bucket(&self.name)
+            .query("list-type", "2")
+            .query("prefix", &format!("{}{folder}/", self.prefix));
+        let (mut files, mut call) = (Files::new(), first.clone());
+        loop {
+            let page = self.client.send_xml(call).await?;
+            files.extend(page.all("Contents").filter_map(|line| {
+                let file = line.text_of("Key").strip_prefix(&self.prefix)?;
+                Some((file.to_owned(), line.text_of("Size").parse().ok()?))
+            }));
+            let token = page.text_of("NextContinuationToken");
+            match page.text_of("IsTruncated") {
+                "false" => return Ok(files),
+                "true" if !token.is_empty() => {}
+                _ => {
+                    let what = format!("{} did not return a valid S3 listing", self.endpoint);
+                    return Err(Failure::new(Exit::Failure, what));
+                }
+            }
+            call = first.clone().query("continuation-token", token);
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! The manifest, which defines a backup: its point in time and all of its other files. This module
+//! also defines the file names.
+
+use std::io::{Read, Write};
+
+use bytes::Bytes;
+use minikv_admin::http::backups::BackedUpStore;
+use minikv_base::env::{clock, random};
+use minikv_model::object::dates;
+use minikv_model::object::etag::hex;
+use serde::{Deserialize, Serialize};
+
+use super::place::{MAX_FILE_BYTES, Place, damaged};
+use crate::exit::{Exit, Failure};
+
+const FORMAT: u32 = 1;
+/// Folders in the backup destination.
+pub const FINISHED: &str = "backups";
+pub const UNFINISHED: &str = "unfinished";
+pub const DATA: &str = "data";
+const ENDING: &str = ".json.zst";
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Manifest {
+    format: u32,
+    pub name: String,
+    pub time_ms: u64,
+    /// For an unfinished backup, when its command was last known to be running. 0 if the command
+    /// has ended.
+    pub alive_ms: u64,
+    pub store: BackedUpStore,
+    pub pages: Vec<PageFile>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct PageFile {
+    pub group: u32,
+    pub space: u16,
+    pub file: String,
+    pub len: u64,
+    pub sha256: String,
+    /// File names and lengths of the packs that it references.
+    pub packs: Vec<(String, u64)>,
+    /// Total size of its items.
+    pub bytes: u64,
+    /// Items that no node could read.
+    pub lost: u64,
+}
+
+impl Manifest {
+    pub fn new(store: BackedUpStore) -> Manifest {
+        let time_ms = clock::wall_ms();
+        let (time, ms) = (dates::amz_date(time_ms / 1000), time_ms % 1000);
+        Manifest {
+            format: FORMAT,
+            // Names sort by time.
+            name: format!("{time}-{ms:03}{:05x}", random::u64() >> 44),
+            time_ms,
+            alive_ms: time_ms,
+            store,
+            pages: Vec::new(),
+        }
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.pages.iter().map(|page| page.bytes).sum()
+    }
+
+    pub fn lost(&self) -> u64 {
+        self.pages.iter().map(|page| page.lost).sum()
+    }
+
+    /// All files, with their lengths. A pack may appear more than once.
+    pub fn files(&self) -> impl Iterator<Item = (&String, u64)> {
+        self.pages.iter().flat_map(|page| {
+            let packs = page.packs.iter().map(|(file, len)| (file, *len));
+            packs.chain([(&page.file, page.len)])
+        })
+    }
+
+    /// Fails unless the rows match the groups' digests. `sums` holds each page's group and row
+    /// digest.
+    pub fn check_digests(&self, sums: &[(u32, u128)]) -> Result<(), Failure> {
+        for at in &self.store.groups {
+            let of_group = sums.iter().filter(|(group, _)| *group == at.group);
+            let sum = of_group.fold(0u128, |sum, (_, more)| sum.wrapping_add(*more));
+            if hex(&sum.to_le_bytes()) != at.digest {
+                let group = format!("group {}", at.group);
+                return Err(damaged(&group, "does not match the rows on the server"));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn json(&self) -> serde_json::Value {
+        serde_json::json!({
+            "name": self.name, "time": dates::rfc3339(self.time_ms), "store": self.store.cluster,
+            "bytes": self.bytes(), "lost": self.lost(),
+        })
+    }
+
+    pub async fn write(&self, place: &Place, folder: &str) -> Result<(), Failure> {
+        let cannot = |cause: serde_json::Error| Failure::new(Exit::Failure, cause.to_string());
+        let json = serde_json::to_vec(self).map_err(cannot)?;
+        place
+            .write(&file(folder, &self.name), compress(&json)?)
+            .await
+    }
+
+    pub async fn read(place: &Place, folder: &str, name: &str) -> Result<Manifest, Failure> {
+        #[derive(Deserialize)]
+        struct Head {
+            format: u32,
+        }
+        let file = file(folder, name);
+        let json = decompress(&file, &place.read(&file, None).await?)?;
+        // The cause is omitted because it may quote a key.
+        let unreadable = |_| damaged(&file, "is not a valid manifest");
+        let Head { format } = serde_json::from_slice(&json).map_err(unreadable)?;
+        if format > FORMAT {
+            let what = format!(
+                "{file} has format {format}, but this version supports only up to format {FORMAT}"
+            );
+            return Err(Failure::new(Exit::Failure, what).fix("use a newer minikv"));
+        }
+        let manifest: Manifest = serde_json::from_slice(&json).map_err(unreadable)?;
+        if !manifest.files().all(|(file, _)| is_data(file)) {
+            return Err(damaged(&file, "references files outside the backup"));
+        }
+        Ok(manifest)
+    }
+
+    /// The newest finished backup whose name has this prefix.
+    pub async fn chosen(place: &Place, name: Option<&str>) -> Result<Manifest, Failure> {
+        let (names, wanted) = (finished(place).await?, name.unwrap_or_default());
+        let Some(name) = names.iter().rfind(|name| name.starts_with(wanted)) else {
+            let what = format!("{place} has no backup {wanted}");
+            let fix = format!("minikv backup {place} --list");
+            return Err(Failure::new(Exit::NotFound, what).fix(fix));
+        };
+        Manifest::read(place, FINISHED, name).await
+    }
+}
+
+pub fn file(folder: &str, name: &str) -> String {
+    format!("{folder}/{name}{ENDING}")
+}
+
+/// Oldest first.
+pub async fn names(place: &Place, folder: &'static str) -> Result<Vec<String>, Failure> {
+    let files = place.list(folder).await?.into_keys();
+    let name = |file: String| Some(file.split_once('/')?.1.strip_suffix(ENDING)?.to_owned());
+    Ok(files.filter_map(name).collect())
+}
+
+/// Like `names`, but fails if there is no finished backup.
+pub async fn finished(place: &Place) -> Result<Vec<String>, Failure> {
+    let names = names(place, FINISHED).await?;
+    if names.is_empty() {
+        let what = format!("{place} has no finished backup");
+        let fix = "specify the destination that `minikv backup` wrote to";
+        return Err(Failure::new(Exit::NotFound, what).fix(fix));
+    }
+    Ok(names)
+}
+
+/// Whether this is the name of a backup data file. Other files are never read or deleted.
+pub fn is_data(file: &str) -> bool {
+    let parts: Vec<&str> = file.split(['/', '.', '-']).collect();
+    let [DATA, time, random, number, "pack" | "page", ref draft @ ..] = parts[..] else {
+        return false;
+    };
+    dates::parse_amz_date(time).is_some()
+        && u32::from_str_radix(random, 16).is_ok()
+        && number.parse::<u64>().is_ok()
+        && matches!(draft, [] | ["new"])
+}
+
+/// Compresses into one zstd frame with a checksum.
+pub fn compress(plain: &[u8]) -> Result<Bytes, Failure> {
+    let packed = zstd::Encoder::new(Vec::new(), 1).and_then(|mut encoder| {
+        encoder.include_checksum(true)?;
+        encoder.write_all(plain)?;
+        encoder.finish()
+    });
+    let packed = packed.map_err(|cause| Failure::io("cannot compress", &cause))?;
+    Ok(packed.into())
+}
+
+pub fn decompress(file: &str, packed: &[u8]) -> Result<Bytes, Failure> {
+    let mut plain = Vec::new();
+    zstd::Decoder::new(packed)
+        .and_then(|decoder| decoder.take(MAX_FILE_BYTES).read_to_end(&mut plain))
+        .map_err(|cause| damaged(file, format!("is damaged: {cause}")))?;
+    Ok(plain.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_data;
+
+    #[test]
+    fn foreign_files_are_not_mistaken_for_backup_files() {
+        assert!(is_data("data/20261225T020000Z-123abcde/7.pack"));
+        assert!(is_data("data/20261225T020000Z-123abcde/7.page.new"));
+        for other in [
+            "data/holiday-2026/7.pack",
+            "data/20261225T020000Z-123abcde/notes.page",
+            "data/20261225T020000Z-123abcde/7.pack/../../../x",
+            "/etc/passwd",
+        ] {
+            assert!(!is_data(other), "{other}");
+        }
+    }
+}

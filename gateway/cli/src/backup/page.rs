@@ -1,0 +1,106 @@
+//! Reads the pages of a backup and the items that they reference.
+//!
+//! Always true: all returned data matches its checksum. An item's checksum was computed by the node
+//! that read it.
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt, stream};
+use minikv_model::object::etag::hex;
+use minikv_proto::backup::{Packed, Page, Row};
+use minikv_state::entry::crc64;
+use minikv_storage::engine::digest::row_hash;
+use prost::Message;
+use sha2::{Digest, Sha256};
+
+use super::manifest::{PageFile, decompress, is_data};
+use super::place::{Place, damaged, is_damage};
+use crate::exit::Failure;
+
+/// Number of files read concurrently.
+const READ_AHEAD: usize = 4;
+
+pub fn sha256(bytes: &[u8]) -> String {
+    hex(&Sha256::digest(bytes))
+}
+
+/// The contribution of these rows to their group's digest.
+pub fn digest(rows: &[Row]) -> u128 {
+    let hashes = rows.iter().map(|row| row_hash(&row.key, &row.row));
+    hashes.fold(0, u128::wrapping_add)
+}
+
+pub async fn read(place: &Place, named: &PageFile) -> Result<Page, Failure> {
+    let file = &named.file;
+    let bytes = place.read(file, None).await?;
+    if sha256(&bytes) != named.sha256 {
+        return Err(damaged(file, "does not match its checksum"));
+    }
+    let is_sound = |page: &Page| {
+        let has_pack = |item: &Packed| (item.pack as usize) < page.packs.len();
+        page.items.iter().all(has_pack) && page.packs.iter().all(|pack| is_data(&pack.file))
+    };
+    let page = Page::decode(decompress(file, &bytes)?).ok();
+    page.filter(is_sound)
+        .ok_or_else(|| damaged(file, "is not a valid page"))
+}
+
+pub fn read_all<'a>(
+    place: &'a Place,
+    pages: &'a [PageFile],
+) -> impl Stream<Item = (&'a PageFile, Result<Page, Failure>)> {
+    let pages = stream::iter(pages).map(async |named| (named, read(place, named).await));
+    pages.buffered(READ_AHEAD)
+}
+
+/// The items that a page uses from one pack.
+#[derive(Default)]
+pub struct Unpacked {
+    /// Names and bytes of the intact items.
+    pub items: Vec<(Bytes, Bytes)>,
+    /// Why the other items are missing.
+    pub damage: Option<Failure>,
+}
+
+impl Unpacked {
+    pub fn bytes(&self) -> u64 {
+        self.items.iter().map(|(_, bytes)| bytes.len() as u64).sum()
+    }
+}
+
+pub fn items<'a>(
+    place: &'a Place,
+    page: &'a Page,
+) -> impl Stream<Item = Result<Unpacked, Failure>> {
+    let mut by_pack = vec![Vec::new(); page.packs.len()];
+    for item in &page.items {
+        by_pack[item.pack as usize].push(item);
+    }
+    let packs = stream::iter(page.packs.iter().zip(by_pack));
+    let packs = packs.map(|(pack, items)| unpack(place, &pack.file, items));
+    packs.buffered(READ_AHEAD)
+}
+
+async fn unpack(place: &Place, file: &str, items: Vec<&Packed>) -> Result<Unpacked, Failure> {
+    let end_of = |item: &&Packed| u64::from(item.offset) + u64::from(item.len);
+    let start = items.iter().map(|item| item.offset).min().unwrap_or(0);
+    let end = items.iter().map(end_of).max().unwrap_or(0);
+    let mut unpacked = Unpacked::default();
+    let bytes = match place.read(file, Some(start.into()..end)).await {
+        Err(failure) if is_damage(&failure) => {
+            unpacked.damage = Some(failure);
+            return Ok(unpacked);
+        }
+        read => read?,
+    };
+    for item in items {
+        let at = (item.offset - start) as usize;
+        let found = bytes.get(at..at + item.len as usize);
+        match found.filter(|found| crc64(found) == item.crc64) {
+            Some(found) => unpacked
+                .items
+                .push((item.name.clone(), bytes.slice_ref(found))),
+            None => unpacked.damage = Some(damaged(file, "does not match its checksums")),
+        }
+    }
+    Ok(unpacked)
+}

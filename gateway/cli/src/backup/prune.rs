@@ -1,0 +1,83 @@
+//! Deletes old backups, and then the files that no backup references.
+//!
+//! ```text
+//!   list files ── delete manifests ── stop if another backup runs ── read manifests ── delete unreferenced files
+//! ```
+//! This order needs no lock. A backup that begins after the check uses only files of the remaining
+//! manifests, and its own files are not on the list. A backup that ended before the check already
+//! has its manifest.
+//!
+//! Always true: no file is deleted while any manifest is unreadable, and backups of other stores
+//! are never deleted.
+
+use std::num::NonZeroUsize;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use minikv_base::env::clock;
+
+use super::manifest::{self, DATA, FINISHED, Manifest, UNFINISHED, is_data};
+use super::place::{Place, is_damage};
+use crate::exit::Failure;
+use crate::output::Output;
+
+/// A backup without a heartbeat for this long is assumed to have been killed.
+const DEAD_AFTER_MS: u64 = 3_600_000;
+const PARALLEL: usize = 8;
+
+/// Returns the names of the deleted backups. Without `keep` nothing is deleted.
+pub async fn run(
+    place: &Place,
+    newest: &Manifest,
+    keep: Option<NonZeroUsize>,
+    output: Output,
+) -> Result<Vec<String>, Failure> {
+    let Some(keep) = keep else {
+        return Ok(Vec::new());
+    };
+    let mut unused = place.list(DATA).await?;
+    let mut old = Vec::new();
+    for name in manifest::names(place, FINISHED).await? {
+        let store = read(place, &name).await?.store;
+        if name < newest.name && store.cluster == newest.store.cluster {
+            old.push(name);
+        }
+    }
+    old.truncate(old.len().saturating_sub(keep.get() - 1));
+    for name in &old {
+        place.delete(&manifest::file(FINISHED, name)).await?;
+    }
+    for name in manifest::names(place, UNFINISHED).await? {
+        let alive_ms = match Manifest::read(place, UNFINISHED, &name).await {
+            Err(failure) if is_damage(&failure) => 0,
+            read => read?.alive_ms,
+        };
+        if clock::wall_ms().saturating_sub(alive_ms) > DEAD_AFTER_MS {
+            place.delete(&manifest::file(UNFINISHED, &name)).await?;
+        }
+    }
+    if let Some(other) = manifest::names(place, UNFINISHED).await?.pop() {
+        let what = format!("backup {other} may still be running, so no space was freed");
+        output.hint(&what, "a later backup with --keep will free it");
+        return Ok(old);
+    }
+    for name in manifest::names(place, FINISHED).await? {
+        for (file, _) in read(place, &name).await?.files() {
+            unused.remove(file);
+        }
+    }
+    let unused = stream::iter(unused.keys().filter(|file| is_data(file)));
+    let deleted = unused.map(|file| place.delete(file));
+    deleted
+        .buffer_unordered(PARALLEL)
+        .try_collect::<()>()
+        .await?;
+    Ok(old)
+}
+
+async fn read(place: &Place, name: &str) -> Result<Manifest, Failure> {
+    let read = Manifest::read(place, FINISHED, name).await;
+    read.map_err(|failure| match is_damage(&failure) {
+        true => failure.fix("delete that file; until then, --keep cannot free any space"),
+        false => failure,
+    })
+}

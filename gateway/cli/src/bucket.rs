@@ -1,0 +1,176 @@
+//! `minikv bucket`: lists, creates and deletes buckets, and sets their compression.
+
+use std::collections::HashSet;
+
+use clap::{Args, Subcommand};
+use http::Method;
+use minikv_admin::http::buckets::{AllBuckets, Compression, Listed};
+use minikv_model::auth::principal::{DEFAULT_TENANT, owner_id};
+use minikv_model::config::Environment;
+use minikv_model::object::compression::Codec;
+
+use super::client::{Call, Client};
+use super::exit::{Exit, Failure};
+use super::ls::to_the_second;
+use super::output::Output;
+use super::target::{Prefer, Target, TargetArgs};
+
+#[derive(Args, Debug)]
+pub struct BucketArgs {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, Subcommand)]
+enum What {
+    /// List your buckets, or all buckets if you use the root key
+    #[command(after_help = "Examples:\n  minikv bucket ls")]
+    Ls {
+        #[command(flatten)]
+        target: Box<TargetArgs>,
+    },
+    /// Create a bucket
+    #[command(after_help = "Examples:\n  minikv bucket create photos")]
+    Create {
+        /// Bucket name: 3 to 63 lowercase letters, digits, dots and hyphens
+        name: String,
+        #[command(flatten)]
+        target: Box<TargetArgs>,
+    },
+    /// Show or set the compression of new objects in a bucket
+    #[command(
+        after_help = "Compression is transparent to clients: sizes, ETags and ranges refer to the uncompressed data. Existing objects are not changed.\n\nExamples:\n  minikv bucket compression logs zstd\n  minikv bucket compression logs"
+    )]
+    Compression {
+        /// Bucket name
+        name: String,
+        /// zstd (smaller), lz4 (faster) or off; omit to show the current setting
+        #[arg(value_name = "WORD", value_parser = compression_word)]
+        set: Option<String>,
+        #[command(flatten)]
+        target: Box<TargetArgs>,
+    },
+    /// Delete an empty bucket
+    #[command(after_help = "Examples:\n  minikv bucket delete photos")]
+    Delete {
+        /// Bucket name
+        name: String,
+        #[command(flatten)]
+        target: Box<TargetArgs>,
+    },
+}
+
+pub async fn run(args: BucketArgs, output: Output) -> Result<(), Failure> {
+    let (method, name, target, done) = match args.what {
+        What::Ls { target } => return list(&target, output).await,
+        What::Compression { name, set, target } => {
+            return compression(&name, set, &target, output).await;
+        }
+        What::Create { name, target } => (Method::PUT, name, target, "created"),
+        What::Delete { name, target } => (Method::DELETE, name, target, "deleted"),
+    };
+    let client = Client::new(Target::find(
+        &target,
+        &Environment::of_process(),
+        Prefer::Environment,
+    )?)?;
+    client.send(Call::new(method).bucket(&name)).await?;
+    output.answer(
+        || format!("{done} {name}"),
+        || serde_json::json!({ "bucket": name, "done": done }),
+    )
+}
+
+/// Root sees the buckets of all owners, others their own.
+async fn list(target: &TargetArgs, output: Output) -> Result<(), Failure> {
+    let target = Target::find(target, &Environment::of_process(), Prefer::Environment)?;
+    let client = Client::new(target.clone())?;
+    let answer = client.send_xml(Call::new(Method::GET)).await?;
+    let lists = answer.all("Buckets").flat_map(|list| list.all("Bucket"));
+    let own: Vec<(&str, &str)> = lists
+        .map(|bucket| (bucket.text_of("Name"), bucket.text_of("CreationDate")))
+        .collect();
+    let owner = answer.all("Owner").next();
+    if owner.is_some_and(|owner| owner.text_of("ID") == owner_id(DEFAULT_TENANT)) {
+        match of_all_owners(target, &own).await {
+            Ok(all) => return print_with_owners(&all, output),
+            Err(failure) => output.hint(
+                &format!("only root's own buckets are listed: {}", failure.what),
+                "also specify the server's HTTP port: minikv bucket ls --http-endpoint URL",
+            ),
+        }
+    }
+    for (name, created) in own {
+        output.answer(
+            || format!("{}  {name}", to_the_second(created)),
+            || serde_json::json!({ "type": "bucket", "name": name, "created": created }),
+        )?;
+    }
+    Ok(())
+}
+
+/// Only the HTTP port can list the buckets of all owners.
+async fn of_all_owners(target: Target, own: &[(&str, &str)]) -> Result<Vec<Listed>, Failure> {
+    let http = target.http.clone();
+    let call = Call::new(Method::GET).path("/admin/v1/buckets");
+    let client = Client::admin(target)?;
+    let call = call.service("minikv").once();
+    let AllBuckets { buckets } = client.send_json(call).await?;
+    // The two endpoints may come from different sources, so check that they are the same server.
+    let all: HashSet<(&str, &str)> = buckets
+        .iter()
+        .map(|bucket| (&*bucket.name, &*bucket.created))
+        .collect();
+    match own.iter().all(|bucket| all.contains(bucket)) {
+        true => Ok(buckets),
+        false => Err(Failure::new(
+            Exit::Failure,
+            format!("{http} belongs to another server"),
+        )),
+    }
+}
+
+fn print_with_owners(all: &[Listed], output: Output) -> Result<(), Failure> {
+    let width = all.iter().map(|bucket| bucket.name.len()).max();
+    let width = width.unwrap_or_default();
+    for Listed {
+        name,
+        created,
+        owner,
+    } in all
+    {
+        output.answer(
+            || format!("{}  {name:width$}  {owner}", to_the_second(created)),
+            || serde_json::json!({ "type": "bucket", "name": name, "created": created, "owner": owner }),
+        )?;
+    }
+    Ok(())
+}
+
+fn compression_word(text: &str) -> Result<String, String> {
+    match text {
+        "off" => Ok(text.to_owned()),
+        word => word.parse::<Codec>().map(|codec| codec.to_string()),
+    }
+}
+
+async fn compression(
+    name: &str,
+    set: Option<String>,
+    target: &TargetArgs,
+    output: Output,
+) -> Result<(), Failure> {
+    let target = Target::find(target, &Environment::of_process(), Prefer::Environment)?;
+    let client = Client::admin(target)?;
+    let path = format!("/admin/v1/buckets/{name}/compression");
+    let call = |method| Call::new(method).path(&path).service("minikv");
+    let call = match set {
+        None => call(Method::GET),
+        Some(word) => call(Method::PUT).query("to", &word),
+    };
+    let is: Compression = client.send_json(call).await?;
+    output.answer(
+        || is.compression.clone(),
+        || serde_json::json!({ "bucket": name, "compression": is.compression }),
+    )
+}

@@ -1,0 +1,149 @@
+//! The body of a request: empty, bytes, a range of a file that is reread for every attempt, or
+//! another server's response.
+//!
+//! Always true: if the file changes during the upload, nothing is stored. Truncation is detected
+//! here, and modified bytes by the server's checksum check.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use bytes::Bytes;
+use futures::{TryStreamExt, stream};
+use http_body_util::{BodyExt, Empty, Full, StreamBody};
+use hyper::body::Frame;
+pub use minikv_service::outbound::client::Outgoing;
+use minikv_service::outbound::stall::ResponseBody;
+use parking_lot::Mutex;
+
+/// Bytes read from a file at a time.
+const BLOCK: usize = 256 * 1024;
+
+const READ_ONCE: &str = "a response body can be read only once";
+
+/// Called with the number of bytes that were sent.
+pub type Progress = Arc<dyn Fn(u64) + Send + Sync>;
+
+#[derive(Clone, Default)]
+pub enum Content {
+    #[default]
+    Empty,
+    Bytes(Bytes),
+    Range {
+        file: Arc<File>,
+        offset: u64,
+        len: u64,
+    },
+    /// A response body. It is streamed without buffering, so it can be sent only once.
+    Answer {
+        body: Arc<Mutex<Option<ResponseBody>>>,
+        len: u64,
+    },
+}
+
+impl Content {
+    pub fn response(body: ResponseBody, len: u64) -> Content {
+        Content::Answer {
+            body: Arc::new(Mutex::new(Some(body))),
+            len,
+        }
+    }
+
+    /// Whether it can be sent again.
+    pub fn is_repeatable(&self) -> bool {
+        !matches!(self, Content::Answer { .. })
+    }
+
+    pub fn len(&self) -> u64 {
+        match self {
+            Content::Empty => 0,
+            Content::Bytes(bytes) => bytes.len() as u64,
+            Content::Range { len, .. } | Content::Answer { len, .. } => *len,
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// For `x-amz-checksum-crc64nvme`, which the server checks before it stores anything.
+    pub async fn crc64nvme(&self) -> io::Result<String> {
+        let content = self.clone();
+        let sum = tokio::task::spawn_blocking(move || {
+            let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme);
+            match &content {
+                Content::Empty => {}
+                Content::Bytes(bytes) => digest.update(bytes),
+                Content::Range { file, offset, len } => {
+                    let mut block = vec![0; BLOCK];
+                    let mut done = 0;
+                    while done < *len {
+                        let want = BLOCK.min((*len - done) as usize);
+                        file.read_exact_at(&mut block[..want], offset + done)?;
+                        digest.update(&block[..want]);
+                        done += want as u64;
+                    }
+                }
+                Content::Answer { .. } => return Err(io::Error::other(READ_ONCE)),
+            }
+            Ok::<u64, io::Error>(digest.finalize())
+        });
+        let sum = sum.await.map_err(io::Error::other)??;
+        Ok(base64::engine::general_purpose::STANDARD.encode(sum.to_be_bytes()))
+    }
+
+    pub fn body(&self, progress: Option<Progress>) -> Outgoing {
+        match self {
+            Content::Empty => Empty::new().map_err(|never| match never {}).boxed_unsync(),
+            Content::Bytes(bytes) => {
+                if let Some(progress) = progress {
+                    progress(bytes.len() as u64);
+                }
+                Full::new(bytes.clone())
+                    .map_err(|never| match never {})
+                    .boxed_unsync()
+            }
+            Content::Range { file, offset, len } => {
+                let (file, end) = (file.clone(), offset + len);
+                let blocks = stream::try_unfold(*offset, move |at| {
+                    let (file, progress) = (file.clone(), progress.clone());
+                    async move {
+                        if at == end {
+                            return Ok(None);
+                        }
+                        let want = BLOCK.min((end - at) as usize);
+                        let block = tokio::task::spawn_blocking(move || {
+                            let mut block = vec![0; want];
+                            file.read_exact_at(&mut block, at)
+                                .map(|()| Bytes::from(block))
+                        });
+                        let block = block.await.map_err(io::Error::other)??;
+                        if let Some(progress) = progress {
+                            progress(want as u64);
+                        }
+                        Ok(Some((block, at + want as u64)))
+                    }
+                });
+                StreamBody::new(blocks.map_ok(Frame::data)).boxed_unsync()
+            }
+            Content::Answer { body, .. } => match body.lock().take() {
+                None => stream_of_error(io::Error::other(READ_ONCE)),
+                Some(body) => body
+                    .forward()
+                    .map_frame(move |frame| {
+                        if let (Some(progress), Some(data)) = (&progress, frame.data_ref()) {
+                            progress(data.len() as u64);
+                        }
+                        frame
+                    })
+                    .boxed_unsync(),
+            },
+        }
+    }
+}
+
+fn stream_of_error(error: io::Error) -> Outgoing {
+    StreamBody::new(stream::iter([Err(error)])).boxed_unsync()
+}

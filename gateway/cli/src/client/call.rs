@@ -1,0 +1,153 @@
+//! Describes a request. It is signed when it is sent, and again for every retry.
+
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use minikv_model::auth::canonical::encode;
+use minikv_model::object::etag::hex;
+use minikv_service::outbound::store::Ask;
+use sha2::{Digest, Sha256};
+
+use super::body::{Content, Progress};
+use crate::exit::{Exit, Failure};
+
+#[derive(Clone)]
+pub struct Call {
+    method: Method,
+    path: String,
+    query: Vec<(String, String)>,
+    headers: Vec<(&'static str, String)>,
+    copied: HeaderMap,
+    content: Content,
+    progress: Option<Progress>,
+    repeatable: bool,
+    service: &'static str,
+}
+
+impl Call {
+    pub fn new(method: Method) -> Call {
+        Call {
+            method,
+            path: "/".to_owned(),
+            query: Vec::new(),
+            headers: Vec::new(),
+            copied: HeaderMap::new(),
+            content: Content::Empty,
+            progress: None,
+            repeatable: true,
+            service: "s3",
+        }
+    }
+
+    /// The path must need no escaping.
+    pub fn path(mut self, path: &str) -> Call {
+        self.path = path.to_owned();
+        self
+    }
+
+    pub fn bucket(mut self, bucket: &str) -> Call {
+        self.path = format!("/{}", encode(bucket, false));
+        self
+    }
+
+    pub fn key(mut self, key: &str) -> Call {
+        self.path.push('/');
+        self.path.push_str(&encode(key, true));
+        self
+    }
+
+    /// Appends a path segment, escaping it as needed.
+    pub fn part(mut self, name: &str) -> Call {
+        self.path.push('/');
+        self.path.push_str(&encode(name, false));
+        self
+    }
+
+    pub fn query(mut self, name: &str, value: &str) -> Call {
+        self.query.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Call {
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    /// Adds a condition header, if given. The request is then sent only once, because the first
+    /// attempt may have changed the result of the condition.
+    pub fn header_if(mut self, name: &'static str, value: Option<&str>) -> Call {
+        if let Some(value) = value {
+            self.headers.push((name, value.to_owned()));
+            self.repeatable = false;
+        }
+        self
+    }
+
+    /// Adds existing headers, such as those of another server's response.
+    pub fn copied(mut self, headers: HeaderMap) -> Call {
+        self.copied = headers;
+        self
+    }
+
+    /// Disables retries, for a request that is not idempotent.
+    pub fn once(mut self) -> Call {
+        self.repeatable = false;
+        self
+    }
+
+    pub fn content(mut self, content: Content, progress: Option<Progress>) -> Call {
+        self.content = content;
+        self.progress = progress;
+        self
+    }
+
+    /// The service to sign for; by default `s3`.
+    pub fn service(mut self, service: &'static str) -> Call {
+        self.service = service;
+        self
+    }
+
+    pub(super) fn request(&self) -> Result<Ask, Failure> {
+        let mut headers = HeaderMap::new();
+        for (name, text) in &self.headers {
+            let invalid =
+                |_| Failure::new(Exit::Usage, format!("{text:?} cannot be sent in a header"));
+            headers.insert(
+                HeaderName::from_static(name),
+                HeaderValue::from_str(text).map_err(invalid)?,
+            );
+        }
+        headers.extend(self.copied.clone());
+        // Object bodies use a CRC64NVME instead of a SHA-256. It is much cheaper, and the server
+        // checks it too.
+        let sha256 = match &self.content {
+            Content::Bytes(bytes) if self.service == "minikv" => Some(hex(&Sha256::digest(bytes))),
+            _ => None,
+        };
+        let request = Ask::new(self.method.clone(), self.uri())
+            .headers(headers)
+            .signed_for(self.service, sha256);
+        let (content, progress, len) = (
+            self.content.clone(),
+            self.progress.clone(),
+            self.content.len(),
+        );
+        let request = if content.is_repeatable() {
+            request.replayable(move || content.body(progress.clone()), len)
+        } else {
+            request.stream(content.body(progress), len)
+        };
+        Ok(if self.repeatable {
+            request
+        } else {
+            request.once()
+        })
+    }
+
+    pub fn uri(&self) -> String {
+        let mut uri = self.path.clone();
+        for (at, (name, value)) in self.query.iter().enumerate() {
+            uri.push(if at == 0 { '?' } else { '&' });
+            uri.push_str(&format!("{}={}", encode(name, false), encode(value, false)));
+        }
+        uri
+    }
+}

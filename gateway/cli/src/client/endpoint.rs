@@ -1,0 +1,130 @@
+//! The address of a server: scheme, host and port.
+
+use std::fmt;
+use std::str::FromStr;
+
+use minikv_service::outbound::address::TargetUrl;
+
+use crate::exit::{Exit, Failure};
+
+/// `http://host:port`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Endpoint {
+    https: bool,
+    host: String,
+    port: u16,
+}
+
+impl Endpoint {
+    /// Without brackets around an IPv6 address.
+    pub fn host(&self) -> &str {
+        &self.host
+    }
+
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    pub fn is_https(&self) -> bool {
+        self.https
+    }
+
+    /// `host:port` for URLs and the Host header, without the default port of the scheme.
+    pub fn authority(&self) -> String {
+        self.url().authority().to_owned()
+    }
+
+    pub fn url(&self) -> TargetUrl {
+        TargetUrl::origin(self.https, &self.host, self.port)
+    }
+}
+
+impl FromStr for Endpoint {
+    type Err = Failure;
+
+    fn from_str(text: &str) -> Result<Self, Failure> {
+        let invalid = |what: &str| {
+            Failure::new(
+                Exit::Usage,
+                format!("`{text}` is not a valid endpoint: {what}"),
+            )
+            .fix("write it as http://127.0.0.1:9000")
+        };
+        let (https, rest) = match text.split_once("://") {
+            Some(("http", rest)) => (false, rest),
+            Some(("https", rest)) => (true, rest),
+            Some((other, _)) => return Err(invalid(&format!("unsupported scheme {other}"))),
+            None => (false, text),
+        };
+        let rest = rest.strip_suffix('/').unwrap_or(rest);
+        if rest.contains(['/', '?', '#', '@']) {
+            return Err(invalid("it may contain only a scheme, host and port"));
+        }
+        let default = if https { 443 } else { 80 };
+        let (host, port) = match rest.strip_prefix('[').and_then(|r| r.split_once(']')) {
+            Some((host, "")) => (host, default),
+            Some((host, port)) => (
+                host,
+                port.strip_prefix(':')
+                    .and_then(|p| p.parse().ok())
+                    .ok_or_else(|| invalid("invalid port"))?,
+            ),
+            None => match rest.rsplit_once(':') {
+                Some((host, port)) => (host, port.parse().map_err(|_| invalid("invalid port"))?),
+                None => (rest, default),
+            },
+        };
+        if host.is_empty() {
+            return Err(invalid("no host"));
+        }
+        Ok(Endpoint {
+            https,
+            host: host.to_owned(),
+            port,
+        })
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "http{}://{}",
+            if self.https { "s" } else { "" },
+            self.authority()
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn endpoint_parses_common_forms() {
+        let parsed = |text: &str| text.parse::<Endpoint>().unwrap();
+        assert_eq!(
+            parsed("http://127.0.0.1:9000/").to_string(),
+            "http://127.0.0.1:9000"
+        );
+        assert_eq!(parsed("localhost:9000").authority(), "localhost:9000");
+        assert_eq!(parsed("http://example.org").authority(), "example.org");
+        assert_eq!(parsed("http://[::1]:9000").host(), "::1");
+        assert_eq!(parsed("http://[::1]:9000").authority(), "[::1]:9000");
+        assert!(parsed("https://example.org").is_https());
+        for invalid in [
+            "ftp://x",
+            "http://",
+            "http://x:port",
+            "http://x/bucket",
+            "http://a@b",
+        ] {
+            assert_eq!(
+                invalid.parse::<Endpoint>().unwrap_err().exit,
+                Exit::Usage,
+                "{invalid}"
+            );
+        }
+    }
+}

@@ -1,0 +1,328 @@
+//! The CLI's S3 client: `outbound::store`, with errors that a user can act on.
+//!
+//! Always true:
+//! * a request with conditions, or with a body that can be read only once, is sent once. `Failure::retry` tells the caller whether to
+//!   repeat it;
+//! * an error of the server keeps its S3 code, and decides the exit code (`error_response`);
+//! * only requests to other stores use a proxy.
+//!
+//! Elsewhere: finding the server and the keys (`target`), signing, retries and redirects (`outbound::store`).
+
+pub mod body;
+mod call;
+pub mod endpoint;
+mod refusal;
+pub mod trust;
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+pub use call::Call;
+use endpoint::Endpoint;
+use http::{HeaderMap, Response, StatusCode};
+use hyper::body::Incoming;
+use minikv_model::config::Environment;
+use minikv_service::outbound::client::{self as connections, Connector, SendError};
+use minikv_service::outbound::proxy::Proxies;
+use minikv_service::outbound::retry::{Backoff, RetryPolicy, Transient};
+use minikv_service::outbound::stall::ResponseBody;
+use minikv_service::outbound::store::{self, Ask, Store, StoreError};
+use minikv_service::outbound::xml::Element;
+use refusal::Refusal;
+pub use refusal::Side;
+use rustls::CertificateError;
+use secrecy::SecretString;
+use serde::de::DeserializeOwned;
+use trust::Trust;
+
+use super::exit::{Exit, Failure, chain};
+use super::target::{Keys, Target};
+
+/// The code of the failure when a response exceeds the limit of `Client::download`.
+pub const TOO_LARGE: &str = "ResponseTooLarge";
+
+pub struct Client {
+    side: Side,
+    endpoint: Endpoint,
+    trust: Trust,
+    keys: Option<Keys>,
+    store: Store,
+}
+
+impl Client {
+    /// For the S3 port. Fails without keys.
+    pub fn new(target: Target) -> Result<Client, Failure> {
+        let keys = target.keys()?.clone();
+        let endpoint = target.s3.clone();
+        Ok(Client::direct(target, endpoint, Some(keys)))
+    }
+
+    /// For the S3 port of another store, with the retry policy for transfers and the proxies of the environment. Fails without keys.
+    pub fn other(side: Side, target: Target) -> Result<Client, Failure> {
+        let keys = target.keys()?.clone();
+        let endpoint = target.s3.clone();
+        let proxies = Proxies::of(&Environment::of_process());
+        Client::with(side, target, endpoint, Some(keys), proxies).for_transfers()
+    }
+
+    /// For signed requests to the HTTP port. Fails without keys.
+    pub fn admin(target: Target) -> Result<Client, Failure> {
+        let endpoint = target.http()?.clone();
+        let keys = target.keys()?.clone();
+        Ok(Client::direct(target, endpoint, Some(keys)))
+    }
+
+    /// For the health probes on the HTTP port, which need no signature.
+    pub fn unsigned(target: Target) -> Result<Client, Failure> {
+        let endpoint = target.http()?.clone();
+        Ok(Client::direct(target, endpoint, None))
+    }
+
+    fn direct(target: Target, endpoint: Endpoint, keys: Option<Keys>) -> Client {
+        Client::with(Side::Ours, target, endpoint, keys, Proxies::default())
+    }
+
+    fn with(
+        side: Side,
+        target: Target,
+        endpoint: Endpoint,
+        keys: Option<Keys>,
+        proxies: Proxies,
+    ) -> Client {
+        let connections = connections(&endpoint, &target.trust, Duration::ZERO, proxies);
+        let signing = keys.as_ref().map(|keys| store::Credentials {
+            access_key: keys.access_key.clone(),
+            secret_key: SecretString::from(keys.secret_key.expose()),
+            session_token: keys
+                .session_token
+                .as_ref()
+                .map(|token| SecretString::from(token.expose())),
+        });
+        Client {
+            store: Store::with(
+                connections,
+                signing,
+                target.region,
+                RetryPolicy::INTERACTIVE,
+            ),
+            side,
+            endpoint,
+            trust: target.trust,
+            keys,
+        }
+    }
+
+    /// The same client with the timeouts and retries used by import and backup.
+    pub fn for_transfers(mut self) -> Result<Client, Failure> {
+        let policy = RetryPolicy::for_transfers(&Environment::of_process());
+        self.store = self
+            .store
+            .with_policy(policy.map_err(|why| Failure::new(Exit::Usage, why))?);
+        Ok(self)
+    }
+
+    /// For a caller that repeats an operation after a failure with `Failure::retry`.
+    pub fn backoff(&self) -> Backoff {
+        self.store.policy().backoff()
+    }
+
+    /// Returns headers and body. Any status other than success is an error.
+    pub async fn send(&self, call: Call) -> Result<(HeaderMap, Bytes), Failure> {
+        self.ask(call.request()?).await
+    }
+
+    /// Like `send`, for an object of up to `limit` bytes.
+    pub async fn download(&self, call: Call, limit: usize) -> Result<Bytes, Failure> {
+        Ok(self.ask(call.request()?.response_limit(limit)).await?.1)
+    }
+
+    async fn ask(&self, request: Ask) -> Result<(HeaderMap, Bytes), Failure> {
+        let was_retried = request.is_retried();
+        let answer = Box::pin(self.store.call(request)).await;
+        let answer = answer.map_err(|error| self.failure(&error, was_retried))?;
+        Ok((answer.headers, answer.body))
+    }
+
+    pub async fn send_json<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
+        let (_, bytes) = self.send(call).await?;
+        serde_json::from_slice(&bytes).map_err(|cause| {
+            Failure::new(
+                Exit::Failure,
+                format!("cannot parse the server's response: {cause}"),
+            )
+            .fix("use the same minikv version as the server")
+        })
+    }
+
+    pub async fn send_xml(&self, call: Call) -> Result<Element, Failure> {
+        let (_, bytes) = self.send(call).await?;
+        std::str::from_utf8(&bytes)
+            .ok()
+            .and_then(Element::parse)
+            .ok_or_else(|| {
+                Failure::new(
+                    Exit::Failure,
+                    format!(
+                        "{} returned a response that is not XML; is it an S3 server?",
+                        self.endpoint
+                    ),
+                )
+            })
+    }
+
+    /// Returns the response once its head has arrived; the caller reads the body. Any status other
+    /// than success is an error.
+    pub async fn open(&self, call: Call) -> Result<Response<Incoming>, Failure> {
+        let request = call.request()?;
+        let was_retried = request.is_retried();
+        let response = Box::pin(self.store.open(request)).await;
+        response.map_err(|error| self.failure(&error, was_retried))
+    }
+
+    /// Like `open`, with a body that times out if the server stalls.
+    pub async fn stream(&self, call: Call) -> Result<(HeaderMap, ResponseBody), Failure> {
+        let (head, body) = self.open(call).await?.into_parts();
+        Ok((
+            head.headers,
+            ResponseBody::new(body, self.store.policy().timeout()),
+        ))
+    }
+
+    /// The next bytes of a body that `stream` returned; `None` at its end.
+    pub async fn read(&self, body: &mut ResponseBody) -> Result<Option<Bytes>, Failure> {
+        let data = body.next().await;
+        data.map_err(|error| self.failure(&error.into(), false))
+    }
+
+    /// Sends the request once. Any status is a response.
+    pub async fn try_once(&self, call: &Call) -> Result<(StatusCode, Bytes), Failure> {
+        let response = self.store.try_once(call.request()?).await;
+        let (status, answer) = response.map_err(|error| self.not_sent(&error))?;
+        Ok((status, answer.body))
+    }
+
+    /// The error for a connection that failed.
+    pub fn broken(&self, cause: &dyn std::error::Error) -> Failure {
+        self.connection_failed(&chain(cause))
+    }
+
+    /// Whether the server's certificate will have expired after this time.
+    pub async fn certificate_ends_within(&self, ahead: Duration) -> Result<bool, Failure> {
+        let later = connections(&self.endpoint, &self.trust, ahead, Proxies::default());
+        match later.connect().await {
+            Ok(_) => Ok(false),
+            Err(SendError::Tls(_, cause)) if cause.kind() != std::io::ErrorKind::TimedOut => {
+                Ok(matches!(
+                    certificate_error(&cause),
+                    Some(CertificateError::Expired | CertificateError::ExpiredContext { .. })
+                ))
+            }
+            Err(error) => Err(self.not_sent(&error)),
+        }
+    }
+
+    fn failure(&self, error: &StoreError, was_retried: bool) -> Failure {
+        let mut failure = match error {
+            StoreError::Unreached(error) => self.not_sent(error),
+            StoreError::Refused {
+                status,
+                headers,
+                body,
+                ..
+            } => Refusal::read(*status, headers, body).failure(
+                self.side,
+                &self.endpoint.to_string(),
+                self.keys.as_ref(),
+            ),
+        };
+        if !was_retried {
+            // The store has recorded where a region redirect leads, but could not send the body again.
+            let is_redirected = error.status().is_some_and(|status| status.is_redirection());
+            failure.retry = error
+                .transient()
+                .or(is_redirected.then_some(Transient::Unreachable));
+        }
+        failure
+    }
+
+    fn not_sent(&self, error: &SendError) -> Failure {
+        let unreachable = |why: &dyn std::fmt::Display| {
+            let what = format!("cannot reach {}: {why}", self.endpoint);
+            Failure::new(Exit::Unavailable, what).fix(self.side.unreachable())
+        };
+        match error {
+            SendError::Connect(address, cause) if *address == self.endpoint.authority() => {
+                unreachable(cause)
+            }
+            SendError::Name(..) | SendError::Connect(..) => unreachable(error),
+            SendError::Tls(_, cause) if cause.kind() == std::io::ErrorKind::TimedOut => {
+                unreachable(cause)
+            }
+            SendError::Tunnel(..) => {
+                unreachable(error).fix("check HTTPS_PROXY, or add the host to NO_PROXY")
+            }
+            SendError::Tls(_, cause) => self.not_trusted(cause),
+            SendError::Broken(why) => self.connection_failed(why),
+            SendError::Stalled(_) => self.connection_failed(&error.to_string()),
+            // `Trust` knows which flag named the file.
+            SendError::Trust(why) => self
+                .trust
+                .connector()
+                .err()
+                .unwrap_or_else(|| Failure::new(Exit::Failure, why)),
+            SendError::ProxySetting(_) | SendError::Request(_) | SendError::Token(_) => {
+                Failure::new(Exit::Usage, error.to_string())
+            }
+            _ => Failure {
+                code: matches!(error, SendError::TooLarge(_)).then(|| TOO_LARGE.to_owned()),
+                ..Failure::new(Exit::Failure, format!("{}: {error}", self.endpoint))
+            },
+        }
+    }
+
+    fn connection_failed(&self, why: &str) -> Failure {
+        let what = format!("the connection to {} failed: {why}", self.endpoint);
+        Failure::new(Exit::Unavailable, what)
+    }
+
+    /// Not `Exit::Unavailable`: another attempt would fail too.
+    fn not_trusted(&self, cause: &std::io::Error) -> Failure {
+        let failure = Failure::new(
+            Exit::Failure,
+            format!("TLS handshake with {} failed: {cause}", self.endpoint),
+        );
+        if certificate_error(cause).is_some() {
+            failure.fix(self.side.unknown_certificate())
+        } else {
+            failure.fix(
+                "check that this is an HTTPS port; for plain HTTP, use http:// in the endpoint",
+            )
+        }
+    }
+}
+
+fn connections(
+    endpoint: &Endpoint,
+    trust: &Trust,
+    ahead: Duration,
+    proxies: Proxies,
+) -> connections::Client {
+    let trust = trust.clone();
+    let connector = Connector {
+        // The files are read for each connection, because a server may create or renew them while a command waits for it.
+        tls: std::sync::Arc::new(move || trust.connector_in(ahead).map_err(|failure| failure.what)),
+        proxies,
+        is_guarded: false,
+    };
+    connections::Client::with(endpoint.url(), connector)
+}
+
+fn certificate_error(cause: &std::io::Error) -> Option<&CertificateError> {
+    match cause.get_ref()?.downcast_ref()? {
+        rustls::Error::InvalidCertificate(error) => Some(error),
+        _ => None,
+    }
+}

@@ -1,0 +1,257 @@
+//! The text that `minikv cluster status` prints: a table of nodes, a table of groups, and what needs attention.
+
+use comfy_table::{Table, presets};
+use minikv_admin::http::cluster::{ClusterStatus, GroupLine, NodeLine, clock_error};
+
+use super::exit::{Exit, Failure};
+use super::output::visible;
+use super::status::size;
+
+/// Shown in a cell whose value is unknown.
+const UNKNOWN: &str = "-";
+
+pub(super) fn no_quorum() -> Failure {
+    Failure::new(Exit::Unavailable, "the cluster has no quorum and serves no requests")
+        .fix("start the nodes that are down; if they are lost permanently: minikv cluster recover --lost NODE,...")
+}
+
+pub(super) fn text(status: &ClusterStatus) -> String {
+    let mut text = format!("{}\n\n{}\n\n", nodes(status), groups(status));
+    for line in &status.waiting {
+        text.push_str(&format!("waiting: {}\n", visible(line)));
+    }
+    let nodes = status.present_nodes();
+    let up = nodes.clone().filter(|node| node.is_up()).count();
+    text.push_str(&format!("{up} of {} nodes up", nodes.count()));
+    if let Some(version) = status.cluster_version {
+        text.push_str(&format!(", cluster version {}", version.current));
+    }
+    text.push('\n');
+    text.extend(
+        status
+            .cluster_version
+            .and_then(|version| version.pending_upgrade()),
+    );
+    text + copies(status)
+}
+
+fn nodes(status: &ClusterStatus) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING);
+    table.set_header([
+        "node", "status", "state", "address", "zone", "groups", "used", "free", "",
+    ]);
+    for node in status.present_nodes() {
+        let bytes = |bytes: Option<u64>| bytes.map_or_else(|| UNKNOWN.to_owned(), size);
+        table.add_row([
+            node.id.to_string(),
+            if node.is_up() { "up" } else { "down" }.to_owned(),
+            node.state.clone(),
+            node.address.clone(),
+            node.zone.clone(),
+            node.groups.len().to_string(),
+            bytes(node.disk.map(|disk| disk.used_bytes)),
+            bytes(node.disk.map(|disk| disk.free_bytes)),
+            visible(&node_notes(node, status).join("; ")).to_string(),
+        ]);
+    }
+    // Gateways store nothing, and are listed only while they are up.
+    for gateway in &status.gateways {
+        let token = format!("joined with token {}", gateway.token);
+        table.add_row([
+            "gateway",
+            "up",
+            "active",
+            &gateway.address,
+            "",
+            "",
+            "",
+            "",
+            &token,
+        ]);
+    }
+    table.trim_fmt()
+}
+
+fn node_notes(node: &NodeLine, status: &ClusterStatus) -> Vec<String> {
+    let mut notes = Vec::new();
+    let mut note = |applies: bool, text: &str| notes.extend(applies.then(|| text.to_owned()));
+    let trouble = node.trouble.as_deref().unwrap_or("not connected");
+    note(node.id == status.this, "this node");
+    note(!node.is_up(), trouble);
+    note(
+        node.is_up() && !node.connected,
+        &format!("no direct connection: {trouble}"),
+    );
+    note(node.disk_full, "disk full");
+    note(node.disk_stalled, "disk stalled");
+    // An older server reports only the planned placement, which is not enough for the notes below.
+    if node.up.is_some() {
+        let has_report = node.supported_version.is_some();
+        note(
+            node.is_up() && !has_report,
+            "runs an older minikv, or is starting",
+        );
+        let supported = status.cluster_version.map(|version| version.supported);
+        note(
+            has_report && node.supported_version < supported,
+            "runs an older minikv",
+        );
+        let count_missing = |groups: &[u16], from: &[u16]| {
+            groups.iter().filter(|group| !from.contains(group)).count()
+        };
+        let leaving = count_missing(&node.groups, &node.planned_groups);
+        let arriving = count_missing(&node.planned_groups, &node.groups);
+        note(leaving > 0, &format!("{leaving} moving out"));
+        note(arriving > 0, &format!("{arriving} moving in"));
+        let is_empty = node.groups.is_empty() && node.planned_groups.is_empty();
+        note(
+            node.state == "draining" && is_empty,
+            "drained, ready to remove",
+        );
+    }
+    if let Some(error) = node.clock_error_ms {
+        note(
+            true,
+            &format!(
+                "its CLOCK is {}: synchronize it with NTP",
+                clock_error(error)
+            ),
+        );
+    }
+    notes
+}
+
+fn groups(status: &ClusterStatus) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING);
+    table.set_header(["group", "leader", "nodes", ""]);
+    for group in &status.groups {
+        // An older server knows only the groups that it hosts.
+        let no_leader = if status.cluster_version.is_some() {
+            "none"
+        } else {
+            UNKNOWN
+        };
+        table.add_row([
+            group.id.to_string(),
+            group
+                .leader
+                .map_or_else(|| no_leader.to_owned(), |leader| leader.to_string()),
+            list(group.members.keys()),
+            visible(&group_notes(group, status).join("; ")).to_string(),
+        ]);
+    }
+    table.trim_fmt()
+}
+
+fn group_notes(group: &GroupLine, status: &ClusterStatus) -> Vec<String> {
+    let mut notes = Vec::new();
+    if !group.quorum {
+        notes.push("no quorum".to_owned());
+    }
+    if group.members.is_empty() {
+        notes.push(format!("planned on {}", list(&group.placed)));
+    } else if !group.members.keys().eq(&group.placed) {
+        notes.push(format!("moving to {}", list(&group.placed)));
+    }
+    for (id, role) in &group.members {
+        match status.present_nodes().find(|node| node.id == *id) {
+            None => notes.push(format!("node {id} was removed")),
+            Some(node) if !node.is_up() => notes.push(format!("node {id} is down")),
+            Some(_) if role == "learner" => notes.push(format!("node {id} is catching up")),
+            Some(_) => {}
+        }
+    }
+    let trouble = group.trouble.iter();
+    notes.extend(trouble.map(|(node, why)| format!("node {node}: {why}")));
+    let missing = group.missing_copies.iter();
+    notes.extend(missing.map(|(node, count)| format!("missing copies on node {node}: {count}")));
+    let unknown = group.missing_copies_unknown.iter();
+    notes.extend(unknown.map(|why| format!("missing copies unknown: {why}")));
+    notes
+}
+
+fn list<'a>(nodes: impl IntoIterator<Item = &'a u64>) -> String {
+    let nodes: Vec<String> = nodes.into_iter().map(u64::to_string).collect();
+    if nodes.is_empty() {
+        return UNKNOWN.to_owned();
+    }
+    nodes.join(" ")
+}
+
+/// Describes the fault tolerance that more nodes would add.
+fn copies(status: &ClusterStatus) -> &'static str {
+    match (status.copies, status.replicas) {
+        (1, _) => {
+            "Every object has one copy. With three nodes, each has three copies and the cluster tolerates the loss of any one node.\n"
+        }
+        (3, 5) => {
+            "Every object has three copies, and the cluster tolerates the loss of any one node. With five nodes, each has five copies and it tolerates the loss of any two.\n"
+        }
+        _ => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// With single spaces between the columns.
+    fn lines(status: Value) -> Vec<String> {
+        let text = text(&serde_json::from_value(status).unwrap());
+        let squeeze = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+        text.lines().map(squeeze).collect()
+    }
+
+    fn node(id: u64, changes: Value) -> Value {
+        let mut node = json!({
+            "id": id, "state": "active", "zone": "z", "weight": 1, "address": "a:1", "connected": true, "groups": [0],
+        });
+        node.as_object_mut()
+            .unwrap()
+            .extend(changes.as_object().unwrap().clone());
+        node
+    }
+
+    #[test]
+    fn status_shows_full_disks_down_nodes_moves_and_a_pending_upgrade() {
+        let disk = json!({ "capacity_bytes": 3072, "used_bytes": 2048, "free_bytes": 1024 });
+        let shown = lines(json!({
+            "this": 9, "copies": 3, "replicas": 3, "waiting": [],
+            "cluster_version": { "current": 5, "supported": 6, "upgrade_pending": true },
+            "nodes": [
+                node(1, json!({ "up": true, "planned_groups": [0], "disk": disk, "disk_full": true, "supported_version": 6 })),
+                node(2, json!({ "up": false, "planned_groups": [0], "trouble": "no answer in time" })),
+                node(3, json!({ "up": true, "state": "draining" })),
+            ],
+            "groups": [{ "id": 0, "leader": 1, "placed": [1, 2, 4], "members": { "1": "voter", "2": "voter", "3": "voter" }, "settled": false }],
+        }));
+        for line in [
+            "1 up active a:1 z 1 2.0 KiB 1.0 KiB disk full",
+            "2 down active a:1 z 1 - - no answer in time",
+            "3 up draining a:1 z 1 - - runs an older minikv, or is starting; 1 moving out",
+            "0 1 1 2 3 moving to 1 2 4; node 2 is down",
+            "2 of 3 nodes up, cluster version 5",
+            "upgrade pending: cluster version 5 to 6.",
+        ] {
+            assert!(
+                shown.iter().any(|shown| shown.starts_with(line)),
+                "{line}: {shown:#?}"
+            );
+        }
+    }
+
+    /// An older server reports planned groups, so a node without any may still hold data.
+    #[test]
+    fn response_of_an_older_server_never_shows_a_node_as_drained() {
+        let shown = lines(json!({
+            "this": 9, "copies": 3, "replicas": 3, "waiting": [], "groups": [],
+            "nodes": [node(1, json!({ "state": "draining", "groups": [] }))],
+        }));
+        assert_eq!(shown[1], "1 up draining a:1 z 0 - -");
+    }
+}

@@ -1,0 +1,140 @@
+//! `minikv doctor`: checks the machine and its server, and reports problems and how to fix them.
+//!
+//! Always true:
+//! * checks are independent: one failure does not stop the others;
+//! * a check removes everything that it wrote.
+
+mod cluster;
+mod machine;
+mod policies;
+mod server;
+
+use clap::Args;
+use minikv_model::config::Environment;
+use serde::Serialize;
+
+use super::exit::{Exit, Failure};
+use super::output::{Output, visible};
+use super::target::{Prefer, Target, TargetArgs};
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "The checks briefly write a small file next to the data, and create and delete a bucket with one object. The exit code is 1 if any check fails.\n\nExamples:\n  minikv doctor\n  minikv doctor --json | jq '.findings[] | select(.verdict != \"ok\")'\n  minikv doctor --endpoint https://s3.example.com --http-endpoint https://s3.example.com:9001"
+)]
+pub struct DoctorArgs {
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Verdict {
+    Ok,
+    Warns,
+    Fails,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+struct Finding {
+    name: &'static str,
+    verdict: Verdict,
+    what: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fix: Option<String>,
+}
+
+impl Finding {
+    fn new(name: &'static str, verdict: Verdict, what: impl Into<String>) -> Finding {
+        Finding {
+            name,
+            verdict,
+            what: what.into(),
+            fix: None,
+        }
+    }
+
+    fn ok(name: &'static str, what: impl Into<String>) -> Finding {
+        Finding::new(name, Verdict::Ok, what)
+    }
+
+    fn warns(name: &'static str, what: impl Into<String>, fix: &str) -> Finding {
+        Finding::new(name, Verdict::Warns, what).fix(fix)
+    }
+
+    fn fails(name: &'static str, failure: &Failure) -> Finding {
+        Finding {
+            fix: failure.fix.clone(),
+            ..Finding::new(name, Verdict::Fails, &*failure.what)
+        }
+    }
+
+    fn fix(self, fix: &str) -> Finding {
+        Finding {
+            fix: Some(fix.to_owned()),
+            ..self
+        }
+    }
+
+    fn text(&self) -> String {
+        let verdict = match self.verdict {
+            Verdict::Ok => "ok",
+            Verdict::Warns => "WARNS",
+            Verdict::Fails => "FAILS",
+        };
+        let mut text = format!("{verdict:5}  {:10}  {}\n", self.name, visible(&self.what));
+        for (at, line) in self.fix.iter().flat_map(|fix| fix.lines()).enumerate() {
+            let begin = if at == 0 { "fix: " } else { "     " };
+            text.push_str(&format!("{:19}{begin}{}\n", "", visible(line)));
+        }
+        text
+    }
+}
+
+pub async fn run(args: DoctorArgs, output: Output) -> Result<(), Failure> {
+    let target = Target::find(
+        &args.target,
+        &Environment::of_process(),
+        Prefer::Environment,
+    )?;
+    let mut findings = Vec::new();
+    // Checks of this machine say nothing about a remote server.
+    if is_here(&target) || args.target.data_dir.is_some() {
+        findings.extend(machine::look(&target.data_dir));
+    }
+    findings.extend(server::look(&target).await);
+    findings.extend(cluster::look(&target).await);
+    findings.extend(policies::look(&target).await);
+    let fail = findings
+        .iter()
+        .filter(|finding| finding.verdict == Verdict::Fails);
+    let fail = fail.count();
+    output.answer(
+        || findings.iter().map(Finding::text).collect(),
+        || serde_json::json!({ "ok": fail == 0, "findings": findings }),
+    )?;
+    match fail {
+        0 => Ok(()),
+        1 => Err(Failure::new(Exit::Failure, "1 check failed")),
+        _ => Err(Failure::new(Exit::Failure, format!("{fail} checks failed"))),
+    }
+}
+
+fn is_here(target: &Target) -> bool {
+    let host = target.s3.host();
+    let ip = host.parse::<std::net::IpAddr>();
+    host == "localhost" || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finding_shows_the_problem_and_its_fix() {
+        let full = Finding::warns("disk", "2 GiB\nfree", "free space\nor add a node");
+        assert_eq!(
+            full.text(),
+            "WARNS  disk        2 GiB\\nfree\n                   fix: free space\n                        or add a node\n"
+        );
+    }
+}

@@ -1,0 +1,39 @@
+//! Finds stored policies that AWS and MinIO would interpret differently.
+
+use http::Method;
+use minikv_admin::http::identity::Policies;
+use minikv_model::auth::policy::Dialect;
+use minikv_service::tenancy::identity::list::PolicyLine;
+
+use super::Finding;
+use crate::client::{Call, Client};
+use crate::exit::Failure;
+use crate::target::Target;
+
+/// Reports nothing if the key may not list policies or the server is unreachable, which other checks report.
+pub async fn look(target: &Target) -> Vec<Finding> {
+    let listed: Result<Policies, Failure> = async {
+        let call = Call::new(Method::GET).path("/admin/v1/policies");
+        let client = Client::admin(target.clone())?;
+        client.send_json(call.service("minikv")).await
+    }
+    .await;
+    let policies = listed.map_or_else(|_| Vec::new(), |listed| listed.policies);
+    policies.iter().filter_map(finding).collect()
+}
+
+fn finding(policy: &PolicyLine) -> Option<Finding> {
+    let difference = policy.dialect_difference.as_ref()?;
+    let (name, dialect) = (&policy.name, policy.dialect);
+    let tenant = policy.tenant.as_ref();
+    let tenant = tenant.map_or_else(String::new, |tenant| format!(" of tenant {tenant}"));
+    let what = format!("policy {name}{tenant} is evaluated in the {dialect} dialect; {difference}");
+    Some(match dialect {
+        Dialect::Minio => Finding::ok("policies", what),
+        Dialect::Aws => Finding::warns(
+            "policies",
+            what,
+            "name buckets and actions explicitly; or, if it was written for MinIO, create it again with minikv policy put --dialect minio",
+        ),
+    })
+}

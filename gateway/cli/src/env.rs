@@ -1,0 +1,99 @@
+//! `minikv env`: the variables that AWS clients read, for `eval "$(minikv env)"`.
+
+use clap::{Args, ValueEnum};
+use minikv_model::config::Environment;
+use minikv_model::config::client_snippets::shell_quoted;
+
+use super::exit::Failure;
+use super::output::Output;
+use super::target::{Prefer, Target, TargetArgs};
+
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  eval \"$(minikv env)\"\n  minikv env --shell fish | source")]
+pub struct EnvArgs {
+    /// Shell that will read the output
+    #[arg(long, value_enum, default_value = "bash")]
+    shell: Shell,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Shell {
+    /// Also works for sh and zsh
+    Bash,
+    Fish,
+    Pwsh,
+}
+
+pub fn run(args: &EnvArgs, output: Output) -> Result<(), Failure> {
+    let target = Target::find(
+        &args.target,
+        &Environment::of_process(),
+        Prefer::DataDirectory,
+    )?;
+    let variables = variables(&target)?;
+    output.answer(
+        || {
+            variables
+                .iter()
+                .map(|(name, value)| args.shell.line(name, value))
+                .collect()
+        },
+        || {
+            variables
+                .iter()
+                .map(|(name, value)| (*name, value.as_str()))
+                .collect::<serde_json::Value>()
+        },
+    )
+}
+
+pub fn variables(target: &Target) -> Result<Vec<(&'static str, String)>, Failure> {
+    let keys = target.keys()?;
+    let mut variables = vec![
+        ("AWS_ENDPOINT_URL_S3", target.s3.to_string()),
+        ("AWS_ACCESS_KEY_ID", keys.access_key.clone()),
+        ("AWS_SECRET_ACCESS_KEY", keys.secret_key.expose().to_owned()),
+        ("AWS_REGION", target.region.clone()),
+        // Version 1 of the aws CLI and boto3 know only this one.
+        ("AWS_DEFAULT_REGION", target.region.clone()),
+    ];
+    if let Some(token) = &keys.session_token {
+        variables.push(("AWS_SESSION_TOKEN", token.expose().to_owned()));
+    }
+    if let Some(ca) = target.ca_for_clients() {
+        variables.push(("AWS_CA_BUNDLE", ca));
+    }
+    Ok(variables)
+}
+
+impl Shell {
+    fn line(self, name: &str, value: &str) -> String {
+        match self {
+            Shell::Bash => format!("export {name}={}\n", shell_quoted(value)),
+            Shell::Fish => format!(
+                "set -gx {name} '{}'\n",
+                value.replace('\\', r"\\").replace('\'', r"\'")
+            ),
+            Shell::Pwsh => format!("$Env:{name} = '{}'\n", value.replace('\'', "''")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A secret that contains shell metacharacters is preserved exactly.
+    #[test]
+    fn values_are_quoted_for_each_shell() {
+        assert_eq!(Shell::Bash.line("A", "plain-1"), "export A=plain-1\n");
+        assert_eq!(
+            Shell::Bash.line("A", "it's $HOME"),
+            "export A='it'\\''s $HOME'\n"
+        );
+        assert_eq!(Shell::Fish.line("A", "a'b\\c"), "set -gx A 'a\\'b\\\\c'\n");
+        assert_eq!(Shell::Pwsh.line("A", "a'b"), "$Env:A = 'a''b'\n");
+    }
+}

@@ -1,0 +1,209 @@
+//! `minikv export`: writes the objects of a bucket as plain files.
+//!
+//! Always true:
+//! * a file appears under its name only when it is complete, and has its object's modification
+//!   time;
+//! * an existing file with the same size and time is skipped, so an interrupted export resumes;
+//! * nothing is deleted; an unreadable object is reported, and the export continues.
+//!
+//! Elsewhere: file names (`names`), reading the data directory of a stopped server (`stopped`).
+
+mod names;
+mod stopped;
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use futures::stream::{self, StreamExt};
+use http::Method;
+use indicatif::ProgressBar;
+use minikv_base::env::random;
+use minikv_model::config::Environment;
+use minikv_model::object::dates;
+use minikv_service::outbound::xml::{Element, url_decoded};
+
+use super::client::{Call, Client};
+use super::exit::{Exit, Failure};
+use super::get::into_file;
+use super::output::{Output, visible};
+use super::target::{Prefer, Target, TargetArgs};
+
+const PARALLEL: usize = 8;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Running the command again writes only new and changed objects. Keys that are not usable as file names are escaped with %. For example, if both `a` and `a/b` exist, object `a` is written to the file `a%`.
+
+Examples:
+  minikv export photos ./photos
+  minikv export photos/2026/ ./photos
+  minikv export photos ./photos --stopped --data-dir /mnt/old-disk     export from a stopped server, even a damaged one")]
+pub struct ExportArgs {
+    /// BUCKET or BUCKET/PREFIX to export
+    #[arg(value_name = "BUCKET")]
+    from: String,
+    /// Output directory; created if necessary
+    dir: PathBuf,
+    /// Read directly from the data directory of a stopped server, without modifying it
+    #[arg(long)]
+    stopped: bool,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+struct Object {
+    key: String,
+    size: u64,
+    modified: SystemTime,
+}
+
+#[derive(Default)]
+struct Done {
+    written: u64,
+    bytes: u64,
+    there: u64,
+    failed: u64,
+}
+
+pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
+    let environment = Environment::of_process();
+    let (target, stopped) = match args.stopped {
+        true => {
+            let (target, stopped) = stopped::open(&args.target, &environment, output).await?;
+            (target, Some(stopped))
+        }
+        false => {
+            let target = Target::find(&args.target, &environment, Prefer::Environment)?;
+            (target, None)
+        }
+    };
+    let client = Client::new(target)?;
+    let from = args.from.strip_prefix("s3://").unwrap_or(&args.from);
+    let (bucket, prefix) = from.split_once('/').unwrap_or((from, ""));
+    let cannot = |cause| Failure::io(format!("cannot create {}", args.dir.display()), &cause);
+    fs::create_dir_all(&args.dir).map_err(cannot)?;
+    let done = all(&client, bucket, prefix, &args.dir, output).await?;
+    let text = format!(
+        "{from} -> {}: {} written ({} bytes), {} already present",
+        args.dir.display(),
+        done.written,
+        done.bytes,
+        done.there
+    );
+    let json = serde_json::json!({ "written": done.written, "bytes": done.bytes, "there": done.there, "failed": done.failed });
+    output.answer(|| text, || json)?;
+    match done.failed {
+        0 if stopped.is_some_and(|stopped| !stopped.losses.is_empty()) => Err(Failure::new(
+            Exit::Failure,
+            "some requests were lost to the damage, so objects may be missing or outdated; see the lines above",
+        )),
+        0 => Ok(()),
+        failed => Err(Failure::new(
+            Exit::Failure,
+            format!("{failed} objects could not be written; see the lines above"),
+        )),
+    }
+}
+
+async fn all(
+    client: &Client,
+    bucket: &str,
+    prefix: &str,
+    dir: &Path,
+    output: Output,
+) -> Result<Done, Failure> {
+    let mut done = Done::default();
+    let mut token = String::new();
+    let bar = output.progress_bar(0);
+    loop {
+        let mut call = Call::new(Method::GET)
+            .bucket(bucket)
+            .query("list-type", "2")
+            .query("encoding-type", "url")
+            .query("prefix", prefix);
+        if !token.is_empty() {
+            call = call.query("continuation-token", &token);
+        }
+        let page = client.send_xml(call).await?;
+        let objects: Vec<Object> = page.all("Contents").filter_map(object).collect();
+        bar.inc_length(objects.iter().map(|object| object.size).sum());
+        let bar = &bar;
+        let writes = objects
+            .iter()
+            .map(|object| async move { (object, write(client, bucket, object, dir, bar).await) });
+        let mut writes = stream::iter(writes).buffer_unordered(PARALLEL);
+        while let Some((object, written)) = writes.next().await {
+            match written {
+                Ok(true) => {
+                    done.written += 1;
+                    done.bytes += object.size;
+                }
+                Ok(false) => done.there += 1,
+                // The other objects would fail too.
+                Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
+                Err(mut failure) => {
+                    done.failed += 1;
+                    failure.what = format!("{bucket}/{}: {}", visible(&object.key), failure.what);
+                    bar.suspend(|| output.warn(&failure));
+                }
+            }
+        }
+        token = page.text_of("NextContinuationToken").to_owned();
+        if page.text_of("IsTruncated") != "true" || token.is_empty() {
+            bar.finish_and_clear();
+            return Ok(done);
+        }
+    }
+}
+
+/// `None` if the listing entry cannot be parsed.
+fn object(line: &Element) -> Option<Object> {
+    let modified = dates::parse_rfc3339(line.text_of("LastModified"))?;
+    Some(Object {
+        key: url_decoded(line.text_of("Key")),
+        size: line.text_of("Size").parse().ok()?,
+        modified: SystemTime::UNIX_EPOCH + Duration::from_millis(modified),
+    })
+}
+
+/// Returns false if the file is already up to date.
+async fn write(
+    client: &Client,
+    bucket: &str,
+    object: &Object,
+    dir: &Path,
+    bar: &ProgressBar,
+) -> Result<bool, Failure> {
+    let cannot = |cause| Failure::io("cannot write its file", &cause);
+    let path = names::path(&object.key);
+    let place = names::make_place(dir, &path).map_err(cannot)?;
+    let is_there = fs::metadata(place).is_ok_and(|there| {
+        there.len() == object.size && there.modified().is_ok_and(|time| time == object.modified)
+    });
+    if is_there {
+        bar.inc(object.size);
+        return Ok(false);
+    }
+    let call = Call::new(Method::GET)
+        .bucket(bucket)
+        .key(&object.key)
+        .header("x-amz-checksum-mode", "ENABLED");
+    let (head, body) = client.open(call).await?.into_parts();
+    let part = dir.join(format!(".{:016x}.export", random::u64()));
+    into_file(client, &head.headers, body, &part, bar).await?;
+    // Another object may have created a directory with this name in the meantime. Nothing can
+    // interleave from here on.
+    let moved = || {
+        let written = File::options().write(true).open(&part)?;
+        written.set_modified(object.modified)?;
+        fs::rename(&part, names::make_place(dir, &path)?)
+    };
+    if let Err(cause) = moved() {
+        // The failure itself is reported to the user.
+        let _ = fs::remove_file(&part);
+        return Err(cannot(cause));
+    }
+    Ok(true)
+}

@@ -1,0 +1,332 @@
+//! Copies an object in the same parts as at the source, so that the copy has the same ETag.
+//!
+//! ```text
+//!   HEAD ──> begin an upload ──> GET of each range ──> the same part here ──> complete, if that gives the source's ETag
+//! ```
+//! Always true:
+//! * an upload is completed only when all bytes of the object have arrived;
+//! * a failed copy leaves no open upload.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use http::Method;
+use minikv_model::object::checksum::Algorithm;
+use minikv_model::object::etag::{multipart_etag, unquoted};
+use minikv_service::outbound::xml::{Element, escaped};
+
+use super::headers;
+use super::transfer::{
+    BAD_DIGEST, Copied, Current, Place, Seen, Transfer, Tried, Way, at_source, conditions, etag_of,
+    expect, length,
+};
+use crate::client::body::Content;
+use crate::client::{Call, Client};
+use crate::exit::{Exit, Failure};
+
+/// S3's limit.
+pub const MAX_PARTS: u64 = 10_000;
+/// Parts of one object that are copied at the same time.
+const PARALLEL_PARTS: usize = 8;
+/// The part size to use if the source's parts cannot be used.
+const OWN_PART: u64 = 16 << 20;
+/// The default part sizes of aws and boto3, the Go SDK and rclone, mc, and s3cmd, followed by
+/// common custom sizes.
+const USUAL_PARTS_MIB: [u64; 10] = [8, 5, 16, 15, 10, 32, 50, 64, 100, 128];
+
+/// Multipart uploads that are open at the destination: bucket, key, ID.
+#[derive(Default)]
+pub struct OpenUploads(RefCell<BTreeSet<(String, String, String)>>);
+
+impl OpenUploads {
+    /// Aborts all open uploads, at the end of an interrupted import.
+    pub async fn abort(&self, client: &Client) {
+        for (bucket, key, id) in self.0.take() {
+            // The server removes any leftover uploads after a few days.
+            let _ = client.send(abort(&bucket, &key, &id).once()).await;
+        }
+    }
+}
+
+fn abort(bucket: &str, key: &str, id: &str) -> Call {
+    let call = Call::new(Method::DELETE).bucket(bucket).key(key);
+    call.query("uploadId", id)
+}
+
+/// The number of parts according to an ETag (`…-3`).
+pub fn parts_of(etag: &str) -> Option<u64> {
+    let count = etag.rsplit_once('-')?.1.parse().ok()?;
+    (1..=MAX_PARTS).contains(&count).then_some(count)
+}
+
+/// How an object is split into parts.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Cut {
+    /// The sizes of the source's parts.
+    Sizes(Vec<u64>),
+    /// All parts except the last have this length.
+    Every { bytes: u64 },
+}
+
+impl Cut {
+    /// For an object whose parts are unknown, or cannot be used.
+    fn guess(seen: &Seen, way: Way) -> Cut {
+        let told =
+            parts_of(&seen.etag).filter(|count| way != Way::OwnParts && *count <= seen.bytes);
+        match told {
+            // Clients use the same size for all parts except the last.
+            Some(count) => {
+                let usual = USUAL_PARTS_MIB.map(|mib| mib << 20);
+                let usual = usual
+                    .into_iter()
+                    .find(|part| seen.bytes.div_ceil(*part) == count);
+                Cut::Every {
+                    bytes: usual.unwrap_or(seen.bytes.div_ceil(count)),
+                }
+            }
+            None => Cut::Every {
+                bytes: seen.bytes.div_ceil(MAX_PARTS).max(OWN_PART),
+            },
+        }
+    }
+
+    /// The bytes of each part. An empty object has one part.
+    fn ranges(&self, total: u64) -> Vec<Range<u64>> {
+        let sizes = match self {
+            Cut::Sizes(sizes) => sizes.clone(),
+            Cut::Every { bytes } => vec![*bytes; total.div_ceil(*bytes).max(1) as usize],
+        };
+        let mut end = 0;
+        let range = |size: u64| {
+            let start = end;
+            end = total.min(start + size);
+            start..end
+        };
+        sizes.into_iter().map(range).collect()
+    }
+}
+
+struct Upload<'a> {
+    /// The upload ID at the destination.
+    id: &'a str,
+    seen: &'a Seen,
+    cut: Cut,
+    /// Whether the ETags of the copied parts must combine to the source's ETag.
+    is_md5: bool,
+}
+
+impl Transfer<'_> {
+    pub async fn in_parts(
+        &self,
+        place: Place<'_>,
+        listed: &Seen,
+        current: &Current,
+        way: Way,
+    ) -> Result<Tried, Failure> {
+        let call = self.read(Method::HEAD, place);
+        let call = call.header("x-amz-checksum-mode", "ENABLED");
+        let head = match self.source.send(call).await {
+            Err(failure) if failure.exit == Exit::NotFound => {
+                return Ok(Tried::Copied(Copied::Gone));
+            }
+            answer => answer.map_err(at_source)?.0,
+        };
+        let seen = Seen::of(&head, listed.bytes);
+        if seen != *listed {
+            return Ok(Tried::Changed(seen));
+        }
+        let sizes = match parts_of(&seen.etag).filter(|_| way != Way::OwnParts) {
+            Some(count) => Box::pin(self.part_sizes(place, count, seen.bytes)).await?,
+            None => None,
+        };
+
+        let mut create = Call::new(Method::POST)
+            .bucket(self.into)
+            .key(place.key)
+            .query("uploads", "")
+            .copied(self.headers(place, &head).await?);
+        if let Some((algorithm, kind)) = headers::upload_checksum(&head)
+            && Algorithm::by_name(&algorithm).is_some()
+        {
+            create = create
+                .header("x-amz-checksum-algorithm", algorithm)
+                .header("x-amz-checksum-type", kind);
+        }
+        let (answer, body) = self.here.send(create).await?;
+        let body = std::str::from_utf8(&body).ok().and_then(Element::parse);
+        let id = body.unwrap_or_default().text_of("UploadId").to_owned();
+        let open = (self.into.to_owned(), place.key.to_owned(), id.clone());
+        self.uploads.0.borrow_mut().insert(open.clone());
+
+        let is_opaque = headers::has_opaque_etag(&head) || headers::has_opaque_etag(&answer);
+        let upload = Upload {
+            id: &id,
+            seen: &seen,
+            cut: sizes.map_or_else(|| Cut::guess(&seen, way), Cut::Sizes),
+            is_md5: way == Way::SameEtag && !is_opaque && parts_of(&seen.etag).is_some(),
+        };
+        let done = self.send_parts(place, &upload, current).await;
+        if done.is_err() {
+            // The failure itself is reported. The server removes old uploads by itself.
+            let _ = self.here.send(abort(self.into, place.key, &id)).await;
+        }
+        self.uploads.0.borrow_mut().remove(&open);
+        done.map(Tried::Copied)
+    }
+
+    async fn send_parts(
+        &self,
+        place: Place<'_>,
+        upload: &Upload<'_>,
+        current: &Current,
+    ) -> Result<Copied, Failure> {
+        let Seen { etag, bytes } = upload.seen;
+        let parts = (1..).zip(upload.cut.ranges(*bytes));
+        let sending = parts.map(|(number, range)| self.part(place, upload, number, range));
+        let sent: Vec<(String, u64)> = stream::iter(sending)
+            .buffered(PARALLEL_PARTS)
+            .try_collect()
+            .await?;
+        let arrived: u64 = sent.iter().map(|(_, bytes)| bytes).sum();
+        if arrived != *bytes {
+            let what = format!("the source sent {arrived} of {bytes} bytes");
+            return Err(Failure::new(Exit::Failure, what));
+        }
+        let together = multipart_etag(sent.iter().map(|(etag, _)| etag.as_str()));
+        if upload.is_md5 && together.as_ref() != Some(etag) {
+            let what = "the copied parts do not match the source's ETag";
+            let mut failure = Failure::new(Exit::Failure, what);
+            failure.code = Some(BAD_DIGEST.to_owned());
+            return Err(failure);
+        }
+        let mut list = "<CompleteMultipartUpload>".to_owned();
+        for (number, (etag, _)) in (1..).zip(&sent) {
+            list.push_str(&format!(
+                "<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag></Part>",
+                escaped(etag)
+            ));
+        }
+        list.push_str("</CompleteMultipartUpload>");
+        let complete = Call::new(Method::POST)
+            .bucket(self.into)
+            .key(place.key)
+            .query("uploadId", upload.id)
+            .header("content-type", "application/xml")
+            .content(Content::Bytes(Bytes::from(list)), None);
+        let answer = self.here.send_xml(conditions(complete, current)).await?;
+        expect(&answer, "CompleteMultipartUploadResult")?;
+        Ok(Copied::Object {
+            etag: unquoted(answer.text_of("ETag")).to_owned(),
+            bytes: arrived,
+        })
+    }
+
+    /// Returns the ETag and length of the copied part.
+    async fn part(
+        &self,
+        place: Place<'_>,
+        upload: &Upload<'_>,
+        number: u64,
+        range: Range<u64>,
+    ) -> Result<(String, u64), Failure> {
+        let mut backoff = self.source.backoff();
+        loop {
+            let mut failure = match self.try_part(place, upload, number, range.clone()).await {
+                Ok(etag) => return Ok((etag, range.end - range.start)),
+                Err(failure) => failure,
+            };
+            match failure.retry.take() {
+                Some(cause) if backoff.retry(cause).await => {}
+                _ => return Err(failure),
+            }
+        }
+    }
+
+    async fn try_part(
+        &self,
+        place: Place<'_>,
+        upload: &Upload<'_>,
+        number: u64,
+        range: Range<u64>,
+    ) -> Result<String, Failure> {
+        let _permit = self.permits.acquire().await;
+        let mut put = Call::new(Method::PUT)
+            .bucket(self.into)
+            .key(place.key)
+            .query("partNumber", &number.to_string())
+            .query("uploadId", upload.id);
+        // An empty part cannot be expressed as a range.
+        if !range.is_empty() {
+            let call = self.read(Method::GET, place);
+            let call = call.header("if-match", format!("\"{}\"", upload.seen.etag));
+            let call = call.header("range", format!("bytes={}-{}", range.start, range.end - 1));
+            if !upload.is_md5 {
+                put = put.header("content-md5", BASE64.encode(self.md5(call.clone()).await?));
+            }
+            let (head, body) = self.source.stream(call).await.map_err(at_source)?;
+            let bytes = range.end - range.start;
+            if length(&head) != Some(bytes) {
+                let what = format!("the source did not return exactly the range of part {number}");
+                return Err(Failure::new(Exit::Failure, what));
+            }
+            put = put.content(Content::response(body, bytes), Some(self.progress.clone()));
+        }
+        Ok(etag_of(&self.here.send(put).await?.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn seen(parts: &str, bytes: u64) -> Seen {
+        Seen {
+            etag: format!("9b2cf535f27731c974343645a3985328{parts}"),
+            bytes,
+        }
+    }
+
+    #[test]
+    fn etag_gives_the_number_of_parts() {
+        assert_eq!(parts_of("9b2cf535f27731c974343645a3985328-12"), Some(12));
+        assert_eq!(parts_of("9b2cf535f27731c974343645a3985328"), None);
+        assert_eq!(parts_of("0x8D-0"), None);
+    }
+
+    #[test]
+    fn parts_match_those_of_the_source() {
+        let large = seen("-3", 20 * MIB + 1);
+        assert_eq!(Cut::Sizes(vec![5, 7, 0]).ranges(12), [0..5, 5..12, 12..12]);
+        // If the source does not reveal the part sizes, assume a common client's size or equal
+        // parts.
+        let usual = Cut::guess(&large, Way::SameEtag);
+        assert_eq!(usual, Cut::Every { bytes: 8 * MIB });
+        assert_eq!(usual.ranges(large.bytes).len(), 3);
+        assert_eq!(
+            Cut::guess(&seen("-2", 5), Way::SameEtag),
+            Cut::Every { bytes: 3 }
+        );
+    }
+
+    #[test]
+    fn parts_that_s3_does_not_allow_are_resplit() {
+        let own = Cut::Every { bytes: 16 * MIB };
+        assert_eq!(Cut::guess(&seen("-3", 3 * MIB), Way::OwnParts), own);
+        assert_eq!(Cut::guess(&seen("-3", 2), Way::SameEtag), own);
+        assert_eq!(own.ranges(0).len(), 1);
+        // One PUT of 1 TiB, as some stores allow.
+        let huge = seen("", 1 << 40);
+        let cut = Cut::guess(&huge, Way::SameEtag);
+        assert!(
+            (9_990..=10_000).contains(&cut.ranges(huge.bytes).len()),
+            "{cut:?}"
+        );
+    }
+}

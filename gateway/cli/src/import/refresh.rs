@@ -1,0 +1,255 @@
+//! Updates previously copied versions, since metadata, tags, retention and legal holds can change
+//! under the same ETag.
+//!
+//! Always true: a difference that is found is either applied or reported.
+//!
+//! Elsewhere: what counts as a change, and which side wins (`changes`).
+
+use futures::stream::{self, StreamExt, TryStreamExt};
+use http::{HeaderMap, Method};
+use minikv_base::env::clock;
+use minikv_model::object::dates::rfc3339;
+use minikv_model::object::lock::hold_name;
+use minikv_service::outbound::xml::escaped;
+
+use super::attributes::{Attribute, Attributes, tag_set};
+use super::changes::{Compared, Update, pairs};
+use super::headers::TAG_COUNT;
+use super::listing::{Key, Version};
+use super::report::{Report, add};
+use super::settings::with_document;
+use super::transfer::{Place, Transfer, at_source, is_passing};
+use crate::client::{Call, Client};
+use crate::exit::{Exit, Failure};
+
+/// Versions of one key that are compared at the same time.
+const PARALLEL_VERSIONS: usize = 8;
+
+pub struct Refresh<'a> {
+    pub transfer: &'a Transfer<'a>,
+    pub report: &'a Report,
+    pub is_dry_run: bool,
+    pub overwrites: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Outcome {
+    Done,
+    /// Metadata cannot be changed in place.
+    CopyAgain,
+}
+
+impl Refresh<'_> {
+    /// Compares the last of the `present` oldest versions, if its copy is the newest version here. Returns how many versions remain
+    /// present: one fewer if it must be copied again.
+    pub async fn newest(
+        &self,
+        key: &Key,
+        here: &[Version],
+        present: usize,
+    ) -> Result<usize, Failure> {
+        let source = &key.versions[key.versions.len() - present..];
+        let Some(pair) = newest_pair(source, here) else {
+            return Ok(present);
+        };
+        Ok(match self.reported(&key.name, here, pair, true).await? {
+            Outcome::Done => present,
+            Outcome::CopyAgain => present - 1,
+        })
+    }
+
+    /// Compares those of the `present` oldest versions that `newest` does not. `is_replaced`: it found that the newest version here is
+    /// outdated.
+    pub async fn older(
+        &self,
+        key: &Key,
+        here: &[Version],
+        present: usize,
+        is_replaced: bool,
+    ) -> Result<(), Failure> {
+        let source = &key.versions[key.versions.len() - present..];
+        let done = usize::from(!is_replaced && newest_pair(source, here).is_some());
+        let pairs = pairs(source, here).into_iter().skip(done);
+        let compared = stream::iter(pairs).map(|pair| self.reported(&key.name, here, pair, false));
+        compared
+            .buffer_unordered(PARALLEL_VERSIONS)
+            .map_ok(drop)
+            .try_collect()
+            .await
+    }
+
+    /// A failure that concerns only this version is reported, and does not stop the others.
+    async fn reported(
+        &self,
+        key: &str,
+        here: &[Version],
+        pair: (&Version, &Version),
+        is_newest: bool,
+    ) -> Result<Outcome, Failure> {
+        match Box::pin(self.compare(key, here, pair, is_newest)).await {
+            Err(mut failure) if !is_passing(&failure) => {
+                failure.what =
+                    format!("cannot update its metadata, tags or lock: {}", failure.what);
+                self.report.failure(key, failure);
+                Ok(Outcome::Done)
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn of_copy(&self, method: Method, key: &str, copy: &Version) -> Call {
+        let call = Call::new(method).bucket(self.transfer.into).key(key);
+        call.query("versionId", &copy.id)
+    }
+
+    /// Finds the copy of a version, with its headers. Several destination versions may have its
+    /// ETag, so if `paired` is the copy of a later write, older ones are checked.
+    async fn find_copy<'v>(
+        &self,
+        key: &str,
+        source: (&Version, &HeaderMap),
+        here: &'v [Version],
+        paired: &Version,
+    ) -> Result<Option<(&'v Version, HeaderMap, Compared)>, Failure> {
+        let candidates = here.iter().skip_while(|copy| !std::ptr::eq(*copy, paired));
+        let mut first = None;
+        for copy in candidates.filter(|copy| copy.etag == paired.etag) {
+            let Some(ours) =
+                head(self.transfer.here, self.of_copy(Method::HEAD, key, copy)).await?
+            else {
+                continue;
+            };
+            let compared = Compared::new(source, (copy, &ours));
+            if !compared.is_of_later_write {
+                return Ok(Some((copy, ours, compared)));
+            }
+            first.get_or_insert((copy, ours, compared));
+        }
+        Ok(first)
+    }
+
+    async fn compare(
+        &self,
+        key: &str,
+        here: &[Version],
+        (version, paired): (&Version, &Version),
+        is_newest: bool,
+    ) -> Result<Outcome, Failure> {
+        let transfer = self.transfer;
+        let _permit = transfer.permits.acquire().await;
+        let place = Place { key, version };
+        let theirs = head(transfer.source, transfer.read(Method::HEAD, place)).await;
+        let Some(theirs) = theirs.map_err(at_source)? else {
+            return Ok(Outcome::Done);
+        };
+        let Some((copy, ours, compared)) = self
+            .find_copy(key, (version, &theirs), here, paired)
+            .await?
+        else {
+            return Ok(Outcome::Done);
+        };
+        let of_copy = |method| self.of_copy(method, key, copy);
+        if !compared.is_copy {
+            return Ok(Outcome::Done);
+        }
+        if compared.headers_differ {
+            if is_newest && (compared.is_outdated || self.overwrites) {
+                return Ok(Outcome::CopyAgain);
+            }
+            if !is_newest {
+                let what = format!(
+                    "version {}: its copy has different metadata, and cannot be replaced because newer versions exist",
+                    version.id
+                );
+                let fix = "copy all versions into a new bucket: --into NAME";
+                self.report
+                    .failure(key, Failure::new(Exit::Failure, what).fix(fix));
+                return Ok(Outcome::Done);
+            }
+            self.report.kept(key);
+        }
+        let mut stored = Attributes::of_headers(&ours, clock::wall_ms())?;
+        if stored.tags.is_none() && ours.contains_key(TAG_COUNT) {
+            let tagging = of_copy(Method::GET).query(Attribute::Tags.resource(), "");
+            stored.tags = Some(tag_set(&transfer.here.send_xml(tagging).await?));
+        }
+        let (mut is_updated, mut is_kept) = (false, false);
+        for (update, undoes) in Update::all(transfer.attributes(place, &theirs).await?, &stored) {
+            if (undoes || compared.is_foreign) && !self.overwrites {
+                is_kept = true;
+                continue;
+            }
+            if !self.is_dry_run {
+                transfer
+                    .here
+                    .send(request(of_copy(Method::PUT), &update))
+                    .await?;
+            }
+            is_updated = true;
+        }
+        add(&self.report.updated, is_updated.into());
+        if is_kept && !compared.headers_differ {
+            self.report.kept(key);
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+/// The first versions of both lists, if they are a pair.
+fn newest_pair<'a>(
+    source: &'a [Version],
+    here: &'a [Version],
+) -> Option<(&'a Version, &'a Version)> {
+    let (version, copy) = *pairs(source, here).first()?;
+    (std::ptr::eq(version, source.first()?) && std::ptr::eq(copy, here.first()?))
+        .then_some((version, copy))
+}
+
+/// `None`: the version was deleted after it was listed.
+async fn head(client: &Client, call: Call) -> Result<Option<HeaderMap>, Failure> {
+    match client.send(call).await {
+        Ok((headers, _)) => Ok(Some(headers)),
+        Err(failure) if failure.exit == Exit::NotFound => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+fn request(mut put: Call, update: &Update) -> Call {
+    let (attribute, document) = match update {
+        Update::Tags(tags) => {
+            let tag = |(key, value): &(String, String)| {
+                format!(
+                    "<Tag><Key>{}</Key><Value>{}</Value></Tag>",
+                    escaped(key),
+                    escaped(value)
+                )
+            };
+            let tags: String = tags.iter().map(tag).collect();
+            (
+                Attribute::Tags,
+                format!("<Tagging><TagSet>{tags}</TagSet></Tagging>"),
+            )
+        }
+        Update::Hold(on) => (
+            Attribute::LegalHold,
+            format!("<LegalHold><Status>{}</Status></LegalHold>", hold_name(*on)),
+        ),
+        Update::Retention { to, weakens } => {
+            if *weakens {
+                put = put.header("x-amz-bypass-governance-retention", "true");
+            }
+            let fields = to.as_ref().map(|to| {
+                format!(
+                    "<Mode>{}</Mode><RetainUntilDate>{}</RetainUntilDate>",
+                    escaped(&to.mode),
+                    rfc3339(to.until_ms)
+                )
+            });
+            (
+                Attribute::Retention,
+                format!("<Retention>{}</Retention>", fields.unwrap_or_default()),
+            )
+        }
+    };
+    with_document(put.query(attribute.resource(), ""), document.into())
+}

@@ -1,0 +1,312 @@
+//! Copies one version of an object, streaming it between the servers without buffering it in
+//! memory.
+//!
+//! ```text
+//!   ETag is an MD5      GET  ──> PUT with it as Content-MD5, so that the destination stores only matching data
+//!   ETag is not an MD5  the same with the source's checksum; without one, read twice, first to compute the MD5
+//!   in parts, or large  `parts`
+//! ```
+//! Always true:
+//! * copied data is verified against the source before it becomes visible;
+//! * a write is conditional on the object that it replaces, so it never replaces one that another
+//!   client has just written.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use http::{HeaderMap, HeaderName, Method};
+use md5::{Digest, Md5};
+use minikv_base::env::clock;
+use minikv_model::object::checksum::Algorithm;
+use minikv_model::object::etag::{unhex, unquoted};
+use minikv_service::outbound::xml::Element;
+use tokio::sync::Semaphore;
+
+use super::attributes::{Attributes, SourceAttributes};
+use super::headers;
+use super::listing::Version;
+use super::parts::{OpenUploads, parts_of};
+use crate::client::body::{Content, Progress};
+use crate::client::{Call, Client};
+use crate::exit::{Exit, Failure};
+
+/// S3's code for data that does not match its checksum.
+pub const BAD_DIGEST: &str = "BadDigest";
+/// S3's code for a part of less than 5 MiB.
+const SMALL_PART: &str = "EntityTooSmall";
+/// Maximum size of a single PUT.
+const MAX_PUT: u64 = 5 << 30;
+const MAX_TRIES: u32 = 5;
+
+/// The object that a write replaces.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Current {
+    /// There is no object, or a delete marker hides it.
+    Nothing,
+    Object {
+        etag: String,
+    },
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Copied {
+    Object {
+        etag: String,
+        bytes: u64,
+    },
+    Marker,
+    /// It was deleted at the source after it was listed.
+    Gone,
+}
+
+/// The result of one attempt.
+pub enum Tried {
+    Copied(Copied),
+    /// The object at the source differs from the listed one.
+    Changed(Seen),
+}
+
+/// The properties that determine how an object is copied.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Seen {
+    pub etag: String,
+    pub bytes: u64,
+}
+
+impl Seen {
+    /// `listed` is the length to use if the response does not include one.
+    pub fn of(headers: &HeaderMap, listed: u64) -> Seen {
+        Seen {
+            etag: etag_of(headers),
+            bytes: length(headers).unwrap_or(listed),
+        }
+    }
+
+    fn is_in_parts(&self) -> bool {
+        self.bytes > MAX_PUT || parts_of(&self.etag).is_some()
+    }
+}
+
+/// How closely the copy can match the source's ETag.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Way {
+    /// The copy has the same ETag.
+    SameEtag,
+    /// The ETag is not an MD5. A multipart object keeps the same parts.
+    OtherEtag,
+    /// The source's parts are smaller than S3 allows.
+    OwnParts,
+}
+
+/// Identifies a version at the source.
+#[derive(Clone, Copy)]
+pub struct Place<'a> {
+    pub key: &'a str,
+    pub version: &'a Version,
+}
+
+pub struct Transfer<'a> {
+    pub source: &'a Client,
+    pub here: &'a Client,
+    /// The bucket at the source.
+    pub from: &'a str,
+    /// The destination bucket.
+    pub into: &'a str,
+    /// One permit for each object or part in transit.
+    pub permits: &'a Semaphore,
+    pub uploads: &'a OpenUploads,
+    pub progress: Progress,
+    pub attributes: SourceAttributes<'a>,
+}
+
+impl Transfer<'_> {
+    pub async fn copy(
+        &self,
+        key: &str,
+        version: &Version,
+        current: &Current,
+    ) -> Result<Copied, Failure> {
+        let place = Place { key, version };
+        if version.is_marker {
+            // A repeated delete would add a second marker, and a marker over an object newly
+            // written at the destination would hide it.
+            let call = Call::new(Method::DELETE).bucket(self.into).key(key).once();
+            let call = match current {
+                Current::Object { etag } => call.header("if-match", format!("\"{etag}\"")),
+                Current::Nothing => {
+                    let look = Call::new(Method::HEAD).bucket(self.into).key(key);
+                    match self.here.send(look).await {
+                        Err(failure) if failure.exit == Exit::NotFound => call,
+                        Err(failure) => return Err(failure),
+                        Ok(_) => {
+                            let what = "another client wrote it at the destination in the meantime";
+                            return Err(Failure::new(Exit::Precondition, what));
+                        }
+                    }
+                }
+            };
+            self.here.send(call).await?;
+            return Ok(Copied::Marker);
+        }
+        let mut seen = Seen {
+            etag: version.etag.clone(),
+            bytes: version.size,
+        };
+        let mut way = Way::SameEtag;
+        for _ in 0..MAX_TRIES {
+            let tried = match seen.is_in_parts() {
+                false => self.whole(place, current, way).await,
+                true => self.in_parts(place, &seen, current, way).await,
+            };
+            match tried {
+                Ok(Tried::Copied(copied)) => return Ok(copied),
+                Ok(Tried::Changed(now)) => seen = now,
+                Err(failure) => match failure.code.as_deref() {
+                    // Corruption in transit, or an ETag that is not an MD5.
+                    Some(BAD_DIGEST) if way == Way::SameEtag => way = Way::OtherEtag,
+                    Some(SMALL_PART) if way != Way::OwnParts => way = Way::OwnParts,
+                    _ => return Err(failure),
+                },
+            }
+        }
+        let what = "it changes at the source faster than it can be copied";
+        Err(Failure::new(Exit::Failure, what))
+    }
+
+    pub fn read(&self, method: Method, place: Place<'_>) -> Call {
+        let call = Call::new(method).bucket(self.from).key(place.key);
+        match place.version.id.as_str() {
+            "" => call,
+            id => call.query("versionId", id),
+        }
+    }
+
+    async fn whole(&self, place: Place<'_>, current: &Current, way: Way) -> Result<Tried, Failure> {
+        let _permit = self.permits.acquire().await;
+        let call = self
+            .read(Method::GET, place)
+            .header("x-amz-checksum-mode", "ENABLED");
+        let (head, mut body) = match self.source.stream(call.clone()).await {
+            Err(failure) if failure.exit == Exit::NotFound => {
+                return Ok(Tried::Copied(Copied::Gone));
+            }
+            answer => answer.map_err(at_source)?,
+        };
+        let seen = Seen::of(&head, place.version.size);
+        if seen.is_in_parts() {
+            return Ok(Tried::Changed(seen));
+        }
+        let mut wanted = self.headers(place, &head).await?;
+        let known = headers::checksum(&head).filter(|(name, _)| is_known_checksum(name));
+        let has_checksum = known.is_some();
+        wanted.extend(known);
+        let of_etag = unhex::<16>(&seen.etag)
+            .filter(|_| way == Way::SameEtag && !headers::has_opaque_etag(&head));
+        let md5 = match of_etag {
+            None if !has_checksum => {
+                // An unread response would time out in the meantime.
+                drop(body);
+                let same = call.header("if-match", format!("\"{}\"", seen.etag));
+                let md5 = self.md5(same.clone()).await?;
+                body = self.source.stream(same).await.map_err(at_source)?.1;
+                Some(md5)
+            }
+            of_etag => of_etag,
+        };
+        let mut put = Call::new(Method::PUT).bucket(self.into).key(place.key);
+        if let Some(md5) = md5 {
+            put = put.header("content-md5", BASE64.encode(md5));
+        }
+        let content = Content::response(body, seen.bytes);
+        let put = conditions(put, current)
+            .copied(wanted)
+            .content(content, Some(self.progress.clone()));
+        let (answer, _) = self.here.send(put).await?;
+        Ok(Tried::Copied(Copied::Object {
+            etag: etag_of(&answer),
+            bytes: seen.bytes,
+        }))
+    }
+
+    /// The MD5 of what the source sends.
+    pub async fn md5(&self, call: Call) -> Result<[u8; 16], Failure> {
+        let (_, mut body) = self.source.stream(call).await.map_err(at_source)?;
+        let mut digest = Md5::new();
+        while let Some(data) = self.source.read(&mut body).await.map_err(at_source)? {
+            digest.update(data);
+        }
+        Ok(digest.finalize().into())
+    }
+
+    /// Headers of the write that stores an object with these headers.
+    pub async fn headers(
+        &self,
+        place: Place<'_>,
+        source: &HeaderMap,
+    ) -> Result<HeaderMap, Failure> {
+        let modified = headers::modified_ms(source, place.version.modified_ms);
+        let mut wanted = headers::to_store(source, modified);
+        self.attributes(place, source).await?.add_to(&mut wanted);
+        Ok(wanted)
+    }
+
+    /// Tags and lock of the version with these headers.
+    pub async fn attributes(
+        &self,
+        place: Place<'_>,
+        source: &HeaderMap,
+    ) -> Result<Attributes, Failure> {
+        let call = |method| self.read(method, place);
+        Box::pin(
+            self.attributes
+                .read(place.key, call, source, clock::wall_ms()),
+        )
+        .await
+    }
+}
+
+pub fn conditions(call: Call, current: &Current) -> Call {
+    match current {
+        Current::Nothing => call.header_if("if-none-match", Some("*")),
+        Current::Object { etag } => call.header_if("if-match", Some(&format!("\"{etag}\""))),
+    }
+}
+
+fn is_known_checksum(name: &HeaderName) -> bool {
+    Algorithm::by_header(name.as_str()).is_some()
+}
+
+pub fn etag_of(headers: &HeaderMap) -> String {
+    unquoted(headers::text(headers, "etag").unwrap_or_default()).to_owned()
+}
+
+pub fn length(headers: &HeaderMap) -> Option<u64> {
+    headers::text(headers, "content-length")?.parse().ok()
+}
+
+/// Whether the failure is transient.
+pub fn is_passing(failure: &Failure) -> bool {
+    // The destination returns RequestTimeout when the source stalls mid-transfer.
+    let codes = ["RequestTimeout", "InternalError"];
+    let code = failure.code.as_deref();
+    failure.exit == Exit::Unavailable
+        || failure.retry.is_some()
+        || code.is_some_and(|code| codes.contains(&code))
+}
+
+/// Attributes a failure to the source.
+pub fn at_source(mut failure: Failure) -> Failure {
+    failure.what = format!("the source: {}", failure.what);
+    failure
+}
+
+/// Checks the root element, because some web servers respond to every request with an HTML page.
+pub fn expect(answer: &Element, name: &str) -> Result<(), Failure> {
+    if answer.name == name {
+        return Ok(());
+    }
+    let what = format!(
+        "expected <{name}> in the response, but found <{}>",
+        answer.name
+    );
+    Err(Failure::new(Exit::Failure, what).fix("check that this is the address of an S3 server"))
+}

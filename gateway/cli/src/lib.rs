@@ -1,0 +1,391 @@
+//! The command line: one file per subcommand.
+//!
+//! Always true:
+//! * `minikv` alone is `minikv server`;
+//! * results go to standard output, errors to standard error; `--json` makes both machine-readable;
+//! * exit codes are those of `exit::Exit`;
+//! * names of commands, flags, variables and JSON fields are a contract (test `names`).
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "clients run in real time, outside any simulation"
+)]
+
+pub mod client;
+pub mod exit;
+pub mod output;
+pub mod target;
+
+mod access_key;
+mod audit;
+mod backup;
+mod bucket;
+mod client_config;
+mod cluster;
+mod cluster_status;
+mod completion;
+mod config;
+mod credentials;
+mod default_bucket;
+mod delete;
+mod dev_cluster;
+mod doctor;
+mod env;
+mod explain;
+mod export;
+mod get;
+mod health;
+mod identity;
+mod import;
+mod interrupt;
+mod key;
+mod ls;
+mod man;
+mod notify_target;
+mod path_flags;
+mod policy;
+mod profile;
+mod put;
+mod quota;
+mod range;
+mod rebalance;
+mod recover;
+mod recover_cluster;
+mod renamed;
+mod replication;
+mod server;
+mod site;
+mod status;
+mod tenant;
+mod token;
+mod txn;
+mod upkeep;
+mod usage;
+mod user;
+mod value_file;
+mod watch;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use exit::{Exit, Failure};
+use output::Output;
+
+const EXAMPLES: &str = "\
+Examples:
+  minikv                                    start a server on ./minikv-data, on localhost only
+  eval \"$(minikv env)\" && aws s3 ls         use the server with the AWS CLI
+  minikv put hello.txt ./hello.txt          store a file in bucket kv
+  minikv get photos/2026/a.jpg a.jpg        download an object from bucket photos
+  minikv client-config rclone               print the configuration for another S3 client
+
+Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 not found, 4 access denied, 5 condition not met,
+6 server unavailable, 78 invalid configuration";
+
+/// An S3-compatible object store that makes every write durable before acknowledging it.
+#[derive(Debug, Parser)]
+#[command(name = "minikv", version, after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
+pub struct Cli {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    server: server::ServerArgs,
+    /// Print results and errors as JSON
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Start a server (the default command)
+    Server(server::ServerCommand),
+    /// Store a file or standard input under BUCKET/KEY or KEY
+    Put(put::PutArgs),
+    /// Write an object to a file or standard output
+    Get(get::GetArgs),
+    /// Delete an object
+    Delete(delete::DeleteArgs),
+    /// List the objects in a bucket
+    Ls(ls::LsArgs),
+    /// List keys in order, with revisions and values
+    Range(range::RangeArgs),
+    /// List the keys in a bucket, then stream every change
+    Watch(watch::WatchArgs),
+    /// Write several keys atomically if all checks pass
+    Txn(txn::TxnArgs),
+    /// Write many keys independently in one request
+    Batch(txn::BatchArgs),
+    /// List, create, delete and configure buckets
+    Bucket(bucket::BucketArgs),
+    /// Manage storage quotas for tenants and buckets
+    Quota(quota::QuotaArgs),
+    /// Show storage usage by tenant and bucket
+    Usage(usage::UsageArgs),
+    /// List, create and delete tenants (groups of users, keys and buckets)
+    Tenant(tenant::TenantArgs),
+    /// List, create, disable and delete users
+    User(user::UserArgs),
+    /// List, create, rotate, disable and delete access keys
+    AccessKey(access_key::AccessKeyArgs),
+    /// Manage policies and attach them to users
+    Policy(policy::PolicyArgs),
+    /// Read the audit trail of changes and denied requests
+    Audit(audit::AuditArgs),
+    /// Explain a request: who sent it, why it was rejected, and how long each step took
+    Explain(explain::ExplainArgs),
+    /// Manage webhook targets for bucket notifications
+    Target(notify_target::NotifyTargetArgs),
+    /// Manage remote sites for bucket replication
+    Site(site::SiteArgs),
+    /// Show bucket replication status and resync missing objects
+    Replication(replication::ReplicationArgs),
+    /// Copy buckets from another S3 store, such as MinIO
+    Import(Box<import::ImportArgs>),
+    /// Export the objects in a bucket as plain files
+    Export(Box<export::ExportArgs>),
+    /// Back up a running store or cluster to a directory or another S3 store
+    Backup(Box<backup::BackupArgs>),
+    /// Restore a backup into a new data directory
+    Restore(Box<backup::restore::RestoreArgs>),
+    /// Show the server's status
+    Status(status::StatusArgs),
+    /// Check for corrupt or missing data
+    Verify(upkeep::VerifyArgs),
+    /// Repair corrupt or missing data from other copies, and report what remains
+    Repair(upkeep::RepairArgs),
+    /// Reclaim disk space from data that is no longer needed
+    Compact(upkeep::CompactArgs),
+    /// Distribute data and load evenly across the nodes of a cluster
+    Rebalance(rebalance::RebalanceArgs),
+    /// Add, list, drain and remove cluster nodes
+    Cluster(cluster::ClusterArgs),
+    /// Run a local cluster for testing and evaluation
+    DevCluster(dev_cluster::DevClusterArgs),
+    /// Check whether the server is ready (for container health checks)
+    Health(health::HealthArgs),
+    /// Diagnose problems with this machine, the server and the connection to it
+    Doctor(doctor::DoctorArgs),
+    /// Print the environment variables that AWS clients read
+    Env(env::EnvArgs),
+    /// Print the configuration for a client: aws, boto3, rclone, restic, terraform, …
+    ClientConfig(client_config::ClientConfigArgs),
+    /// Show the root credentials stored in a data directory
+    Credentials(credentials::CredentialsArgs),
+    /// Show what a damaged Raft group has lost, and accept the loss to bring it back online
+    Recover(recover::RecoverArgs),
+    /// List, add and rotate the master keys for server-side encryption
+    Key(key::KeyArgs),
+    /// Show the server's settings
+    Config(config::ConfigArgs),
+    /// Print a shell completion script
+    Completion(completion::CompletionArgs),
+    /// Write the man pages to a directory
+    Man(man::ManArgs),
+}
+
+pub fn main() -> ExitCode {
+    let words = as_for_minikv(std::env::args_os().collect());
+    let matches = path_flags::expanding_home(command()).try_get_matches_from(words);
+    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
+        Ok(cli) => cli,
+        Err(words) => {
+            let code = if words.use_stderr() {
+                Exit::Usage
+            } else {
+                Exit::Ok
+            };
+            // `--help | head` closes the pipe early.
+            let _ = words.print();
+            return code.into();
+        }
+    };
+    let output = Output { json: cli.json };
+    let done = match cli.command {
+        None => server::run(cli.server.into(), output),
+        Some(Command::Server(args)) => server::run(args, output),
+        Some(Command::Put(args)) => on_client_runtime(put::run(args, output)),
+        Some(Command::Get(args)) => on_client_runtime(get::run(args, output)),
+        Some(Command::Delete(args)) => on_client_runtime(delete::run(args, output)),
+        Some(Command::Ls(args)) => on_client_runtime(ls::run(args, output)),
+        Some(Command::Range(args)) => on_client_runtime(range::run(args, output)),
+        Some(Command::Watch(args)) => on_client_runtime(watch::run(args, output)),
+        Some(Command::Txn(args)) => on_client_runtime(txn::txn(args, output)),
+        Some(Command::Batch(args)) => on_client_runtime(txn::batch(args, output)),
+        Some(Command::Bucket(args)) => on_client_runtime(bucket::run(args, output)),
+        Some(Command::Quota(args)) => on_client_runtime(quota::run(args, output)),
+        Some(Command::Usage(args)) => on_client_runtime(usage::run(args, output)),
+        Some(Command::Tenant(args)) => on_client_runtime(tenant::run(args, output)),
+        Some(Command::User(args)) => on_client_runtime(user::run(args, output)),
+        Some(Command::AccessKey(args)) => on_client_runtime(access_key::run(args, output)),
+        Some(Command::Policy(args)) => on_client_runtime(policy::run(args, output)),
+        Some(Command::Audit(args)) => on_client_runtime(audit::run(args, output)),
+        Some(Command::Explain(args)) => on_client_runtime(explain::run(args, output)),
+        Some(Command::Target(args)) => on_client_runtime(notify_target::run(args, output)),
+        Some(Command::Site(args)) => on_client_runtime(site::run(args, output)),
+        Some(Command::Replication(args)) => on_client_runtime(replication::run(args, output)),
+        Some(Command::Import(args)) => on_client_runtime(import::run(*args, output)),
+        Some(Command::Export(args)) => on_client_runtime(export::run(*args, output)),
+        Some(Command::Backup(args)) => on_client_runtime(backup::run(*args, output)),
+        Some(Command::Restore(args)) => on_client_runtime(backup::restore::run(*args, output)),
+        Some(Command::Status(args)) => on_client_runtime(status::run(args, output)),
+        Some(Command::Verify(args)) => on_client_runtime(upkeep::verify(args, output)),
+        Some(Command::Repair(args)) => on_client_runtime(upkeep::repair(args, output)),
+        Some(Command::Compact(args)) => on_client_runtime(upkeep::compact(args, output)),
+        Some(Command::Rebalance(args)) => on_client_runtime(rebalance::run(args, output)),
+        Some(Command::Cluster(args)) => on_client_runtime(cluster::run(args, output)),
+        Some(Command::DevCluster(args)) => on_client_runtime(dev_cluster::run(args, output)),
+        Some(Command::Health(args)) => on_client_runtime(health::run(args, output)),
+        Some(Command::Doctor(args)) => on_client_runtime(doctor::run(args, output)),
+        Some(Command::Env(args)) => env::run(&args, output),
+        Some(Command::ClientConfig(args)) => client_config::run(&args, output),
+        Some(Command::Credentials(args)) => credentials::run(&args, output),
+        Some(Command::Recover(args)) => recover::run(&args, output),
+        Some(Command::Key(args)) => key::run(&args, output),
+        Some(Command::Config(args)) => config::run(args, output),
+        Some(Command::Completion(args)) => completion::run(&args, output),
+        Some(Command::Man(args)) => man::run(&args, output),
+    };
+    match done {
+        Ok(()) => Exit::Ok.into(),
+        Err(failure) => {
+            if failure.exit != Exit::Ok {
+                if output.json {
+                    eprintln!("{}", failure.json());
+                } else {
+                    eprint!("{}", failure.text());
+                }
+            }
+            failure.exit.into()
+        }
+    }
+}
+
+/// Treats `minikv minio server DIR` as `minikv server DIR`. MinIO's image accepts the program name,
+/// so compose files have it in `command`.
+fn as_for_minikv(mut words: Vec<OsString>) -> Vec<OsString> {
+    if words.iter().skip(1).take(2).eq(["minio", "server"]) {
+        words.remove(1);
+    }
+    words
+}
+
+/// The whole command tree, for tests and documentation.
+pub fn command() -> clap::Command {
+    Cli::command()
+}
+
+/// One thread is enough for a client, and starts faster.
+fn on_client_runtime(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|cause| Failure::io("cannot start", &cause))?;
+    // Behind `dyn`, so that the runtime's loop is not compiled again for each command.
+    runtime.block_on(futures::FutureExt::boxed_local(work))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn help_reads_as_reviewed() {
+        let mut root = command().term_width(100);
+        root.build();
+        let mut text = root.render_long_help().to_string();
+        for name in root
+            .get_subcommands()
+            .map(|c| c.get_name().to_owned())
+            .collect::<Vec<_>>()
+        {
+            let sub = root.find_subcommand_mut(&name).unwrap();
+            text.push_str(&format!("\n======== minikv {name}\n{}", sub.render_help()));
+        }
+        insta::assert_snapshot!(text.replace(env!("CARGO_PKG_VERSION"), "VERSION"));
+    }
+
+    /// clap's own checks, such as no flag twice.
+    #[test]
+    fn command_line_is_consistent() {
+        command().debug_assert();
+    }
+
+    /// Tokens and secrets are random base64, so one in 64 begins with `-`.
+    #[test]
+    fn every_flag_for_a_token_or_secret_accepts_a_leading_hyphen() {
+        fn check(command: &clap::Command) -> usize {
+            let mut checked = 0;
+            for arg in command.get_arguments() {
+                let name = arg.get_long().unwrap_or_default();
+                let values = arg.get_value_names().unwrap_or_default();
+                let is_token = values.iter().any(|value| value.starts_with("TOKEN"));
+                if is_token || name.ends_with("secret-key") || name.ends_with("access-key") {
+                    let command = command.get_name();
+                    assert!(arg.is_allow_hyphen_values_set(), "{command} --{name}");
+                    checked += 1;
+                }
+            }
+            checked + command.get_subcommands().map(check).sum::<usize>()
+        }
+        assert!(check(&command()) > 10);
+    }
+
+    #[test]
+    fn join_token_with_leading_hyphens_is_accepted_in_both_forms() {
+        for token in ["-SAbc@a:9002", "--Abc@a:9002", "-h_bc@a:9002"] {
+            let attached = format!("--join={token}");
+            for flag in [&["--join", token][..], &[&attached]] {
+                for start in [&["minikv"][..], &["minikv", "server"]] {
+                    let cli = Cli::try_parse_from([start, flag, &["--quiet"]].concat()).unwrap();
+                    let given = match cli.command {
+                        Some(Command::Server(args)) => args.given(),
+                        _ => cli.server.given(),
+                    };
+                    assert_eq!(given.flags, [("join", token.to_owned())]);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn next_flag_is_not_taken_as_a_missing_secret() {
+        for next in ["--quiet", "--data-dir=/srv", "--console-address=:9001"] {
+            let parsed = Cli::try_parse_from(["minikv", "server", "--root-secret-key", next]);
+            let error = parsed.unwrap_err().to_string();
+            assert!(error.contains("the value is missing"), "{error}");
+        }
+    }
+
+    /// The word is removed only from a MinIO command.
+    #[test]
+    fn minio_container_command_starts_a_server() {
+        let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
+        let theirs = "minikv minio server /data --address :9000";
+        assert_eq!(
+            as_for_minikv(words(theirs)),
+            words("minikv server /data --address :9000")
+        );
+        for ours in ["minikv", "minikv put minio server", "minikv minio ls"] {
+            assert_eq!(as_for_minikv(words(ours)), words(ours));
+        }
+    }
+
+    /// `minikv --data-dir x` and `minikv server --data-dir x` are the same.
+    #[test]
+    fn no_subcommand_starts_the_server() {
+        let alone = Cli::try_parse_from(["minikv", "--data-dir", "/x", "--fsync=never"]).unwrap();
+        let named =
+            Cli::try_parse_from(["minikv", "server", "--data-dir", "/x", "--fsync", "never"])
+                .unwrap();
+        let Some(Command::Server(args)) = named.command else {
+            panic!("not a server")
+        };
+        assert_eq!(args.given().flags, alone.server.given().flags);
+        assert_eq!(
+            args.given().flags,
+            vec![("data-dir", "/x".to_owned()), ("fsync", "never".to_owned())]
+        );
+    }
+}

@@ -1,0 +1,118 @@
+//! `minikv ls`: lists the objects of a bucket. As with `put` and `get`, a name without a slash belongs to the default bucket.
+
+use clap::Args;
+use http::Method;
+use minikv_model::config::Environment;
+use minikv_service::outbound::xml::{Element, url_decoded};
+
+use super::client::{Call, Client};
+use super::default_bucket::{self, Resolved};
+use super::exit::Failure;
+use super::output::{Output, print, visible};
+use super::target::{Prefer, Target, TargetArgs};
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  minikv ls                      list your default bucket (`minikv bucket ls` lists buckets)
+  minikv ls photos/              list the top level of bucket photos
+  minikv ls photos/2026/         list the next level under a prefix
+  minikv ls -r photos/ --json    list every object, one JSON object per line")]
+pub struct LsArgs {
+    /// BUCKET/ or BUCKET/PREFIX; without a slash, a prefix in your default bucket (usually kv)
+    path: Option<String>,
+    /// List all levels instead of only the next one
+    #[arg(short, long)]
+    recursive: bool,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+pub async fn run(args: LsArgs, output: Output) -> Result<(), Failure> {
+    let client = Client::new(Target::find(
+        &args.target,
+        &Environment::of_process(),
+        Prefer::Environment,
+    )?)?;
+    let path = args.path.as_deref().unwrap_or_default();
+    let name = default_bucket::prefix(&client, path).await?;
+    let lines = objects(&client, &name, args.recursive, output).await?;
+    if lines == 0 && name.is_bare && !name.key.is_empty() {
+        let (bucket, path) = (&name.bucket, &name.key);
+        eprintln!(
+            "nothing in bucket {bucket} begins with `{path}`; to list a bucket, write `minikv ls {path}/`"
+        );
+    }
+    Ok(())
+}
+
+async fn objects(
+    client: &Client,
+    name: &Resolved,
+    recursive: bool,
+    output: Output,
+) -> Result<u64, Failure> {
+    let mut token = String::new();
+    let mut count = 0;
+    loop {
+        let mut call = Call::new(Method::GET)
+            .bucket(&name.bucket)
+            .query("list-type", "2")
+            .query("encoding-type", "url")
+            .query("prefix", &name.key);
+        if !recursive {
+            call = call.query("delimiter", "/");
+        }
+        if !token.is_empty() {
+            call = call.query("continuation-token", &token);
+        }
+        let page = match client.send_xml(call).await {
+            Err(failure) if name.is_not_created_yet(&failure) => return Ok(0),
+            page => page?,
+        };
+        let mut lines = String::new();
+        for prefix in page.all("CommonPrefixes") {
+            let prefix = url_decoded(prefix.text_of("Prefix"));
+            lines.push_str(&if output.json {
+                serde_json::json!({ "type": "prefix", "prefix": prefix }).to_string()
+            } else {
+                format!("{:>19}  {:>12}  {}", "", "PRE", visible(&prefix))
+            });
+            lines.push('\n');
+        }
+        for object in page.all("Contents") {
+            lines.push_str(&line(object, output));
+            lines.push('\n');
+        }
+        if !lines.is_empty() {
+            count += lines.lines().count() as u64;
+            print(&lines)?;
+        }
+        token = page.text_of("NextContinuationToken").to_owned();
+        if page.text_of("IsTruncated") != "true" || token.is_empty() {
+            return Ok(count);
+        }
+    }
+}
+
+fn line(object: &Element, output: Output) -> String {
+    let key = url_decoded(object.text_of("Key"));
+    let (size, modified) = (object.text_of("Size"), object.text_of("LastModified"));
+    if output.json {
+        let size: u64 = size.parse().unwrap_or_default();
+        let etag = object.text_of("ETag").trim_matches('"');
+        serde_json::json!({ "type": "object", "key": key, "size": size, "modified": modified, "etag": etag })
+            .to_string()
+    } else {
+        format!("{}  {size:>12}  {}", to_the_second(modified), visible(&key))
+    }
+}
+
+/// `2026-11-22T01:53:12.000Z` becomes `2026-11-22 01:53:12`.
+pub(super) fn to_the_second(stamp: &str) -> String {
+    stamp
+        .chars()
+        .take(19)
+        .map(|c| if c == 'T' { ' ' } else { c })
+        .collect()
+}

@@ -1,0 +1,227 @@
+//! `minikv policy`: manages user permissions.
+
+use std::io::Read;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use http::Method;
+use minikv_admin::http::explain::Question;
+use minikv_admin::http::identity::Policies;
+use minikv_model::auth::policy::Dialect;
+use minikv_service::ops::Explained;
+use minikv_service::tenancy::identity::list::PolicyDocument;
+use serde_json::{Value, json};
+
+use super::client::Call;
+use super::client::body::Content;
+use super::cluster::ask;
+use super::exit::Failure;
+use super::identity::{Place, print};
+use super::output::Output;
+
+#[derive(Args, Debug)]
+pub struct PolicyArgs {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, Subcommand)]
+enum What {
+    /// Create or replace a policy in the AWS JSON format
+    #[command(
+        after_help = "Examples:\n  minikv policy put only-photos only-photos.json\n  minikv policy get readonly | minikv policy put mine -        start from a built-in policy\n\nA policy created with the root key and without --tenant is available to all tenants."
+    )]
+    Put {
+        /// Policy name: 1 to 128 letters, digits or any of `-_.@+`
+        name: String,
+        /// Policy file; use `-` for standard input
+        file: PathBuf,
+        /// Whether a new policy follows AWS (the default) or MinIO evaluation rules. An existing policy keeps its dialect
+        #[arg(long, value_name = "DIALECT", value_parser = ["aws", "minio"])]
+        dialect: Option<String>,
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Print a policy
+    #[command(after_help = "Examples:\n  minikv policy get readonly")]
+    Get(Named),
+    /// List policies, starting with the built-in ones
+    #[command(after_help = "Examples:\n  minikv policy ls")]
+    Ls {
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Attach a policy to a user
+    #[command(after_help = "Examples:\n  minikv policy attach readonly --user alice")]
+    Attach(OfUser),
+    /// Detach a policy from a user
+    #[command(after_help = "Examples:\n  minikv policy detach readonly --user alice")]
+    Detach(OfUser),
+    /// Show whether a request would be allowed, and why
+    #[command(after_help = "\
+Examples:
+  minikv policy explain --user alice s3:GetObject photos/a.jpg
+  minikv policy explain --user alice --tenant acme PUT photos/a.jpg
+  minikv policy explain --anyone GET photos/a.jpg --source-ip 203.0.113.7
+  minikv policy explain --key UNUQ3ZDAHJ2LQK6XZV5T s3:ListBucket photos/2026/
+
+The request is evaluated as if it were sent now from this machine, or from the --source-ip address. No data is read or changed.")]
+    Explain(Explain),
+    /// Delete a policy that is not attached to any user
+    #[command(after_help = "Examples:\n  minikv policy delete only-photos")]
+    Delete(Named),
+}
+
+#[derive(Args, Debug)]
+struct Named {
+    /// Policy name
+    name: String,
+    #[command(flatten)]
+    place: Place,
+}
+
+#[derive(Args, Debug)]
+struct OfUser {
+    /// Policy name
+    name: String,
+    /// User name
+    #[arg(long, value_name = "NAME")]
+    user: String,
+    #[command(flatten)]
+    place: Place,
+}
+
+#[derive(Args, Debug)]
+struct Explain {
+    /// Action to evaluate, such as s3:GetObject, GET, PUT or DELETE
+    action: String,
+    /// BUCKET or BUCKET/KEY, or BUCKET/PREFIX for listings
+    resource: Option<String>,
+    /// Evaluate as this user; defaults to the user who runs the command
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["key", "anyone"])]
+    user: Option<String>,
+    /// Evaluate with the permissions of this access key
+    #[arg(long, value_name = "ACCESS-KEY", conflicts_with = "anyone")]
+    key: Option<String>,
+    /// Evaluate as an anonymous user
+    #[arg(long)]
+    anyone: bool,
+    /// Source IP address of the request
+    #[arg(long, value_name = "ADDRESS")]
+    source_ip: Option<IpAddr>,
+    #[command(flatten)]
+    place: Place,
+}
+
+/// Reads a file, or standard input if the path is `-`.
+pub fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    let read = match path.as_os_str() == "-" {
+        true => std::io::stdin().read_to_end(&mut bytes).map(drop),
+        false => std::fs::read(path).map(|read| bytes = read),
+    };
+    read.map_err(|cause| Failure::io(format!("cannot read {}", path.display()), &cause))?;
+    Ok(bytes)
+}
+
+pub async fn run(args: PolicyArgs, output: Output) -> Result<(), Failure> {
+    match args.what {
+        What::Put {
+            name,
+            file,
+            dialect,
+            place,
+        } => {
+            let text = Bytes::from(read(&file)?);
+            let mut call = place.call(Method::PUT, &["policies", &name]);
+            if let Some(dialect) = &dialect {
+                call = call.query("dialect", dialect);
+            }
+            let done: Value = place.read(call.content(Content::Bytes(text), None)).await?;
+            output.answer(|| format!("put policy {name}"), || done)
+        }
+        What::Get(Named { name, place }) => {
+            let call = place.call(Method::GET, &["policies", &name]);
+            let found: PolicyDocument = place.read(call).await?;
+            output.answer(|| found.policy.clone(), || json!(found))
+        }
+        What::Ls { place } => {
+            let call = place.call(Method::GET, &["policies"]);
+            let Policies { policies } = place.read(call).await?;
+            print(output, ["policy", "tenant", ""], &policies, |policy| {
+                let of = match (&policy.tenant, policy.built_in) {
+                    (Some(tenant), _) => tenant.as_str(),
+                    (None, true) => "built in",
+                    (None, false) => "all",
+                };
+                let about = match (&policy.about, policy.dialect) {
+                    (Some(about), _) => about.clone(),
+                    (None, Dialect::Minio) => "MinIO dialect".to_owned(),
+                    (None, Dialect::Aws) => String::new(),
+                };
+                [policy.name.clone(), of.to_owned(), about]
+            })
+        }
+        What::Explain(question) => explain(question, output).await,
+        What::Attach(of) => change(&of, "attach", "attached", "to", output).await,
+        What::Detach(of) => change(&of, "detach", "detached", "from", output).await,
+        What::Delete(Named { name, place }) => {
+            let call = place.call(Method::DELETE, &["policies", &name]);
+            let done: Value = place.change(call).await?;
+            output.answer(|| format!("deleted policy {name}"), || done)
+        }
+    }
+}
+
+async fn explain(asked: Explain, output: Output) -> Result<(), Failure> {
+    let question = Question {
+        action: asked.action,
+        resource: asked.resource,
+        user: asked.user,
+        tenant: asked.place.tenant,
+        key: asked.key,
+        anyone: asked.anyone,
+        source_ip: asked.source_ip,
+    };
+    let mut call = Call::new(Method::GET).path("/admin/v1/explain");
+    if let Value::Object(words) = json!(question) {
+        for (name, value) in words {
+            let text = value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned);
+            call = call.query(&name, &text);
+        }
+    }
+    let explained: Explained = ask(&asked.place.target, call).await?;
+    let text = || {
+        let word = if explained.allowed {
+            "allowed"
+        } else {
+            "denied"
+        };
+        let mut text = format!("{word}: {}", explained.because);
+        if let Some(dialect) = explained.dialect {
+            text.push_str(&format!("\n  policy dialect: {dialect}"));
+        }
+        if let Some(instead) = &explained.instead {
+            text.push_str(&format!("\n  what would allow it: {instead}"));
+        }
+        text
+    };
+    output.answer(text, || json!(explained))
+}
+
+async fn change(
+    of: &OfUser,
+    what: &str,
+    done: &str,
+    word: &str,
+    output: Output,
+) -> Result<(), Failure> {
+    let OfUser { name, user, place } = of;
+    let call = place.call(Method::POST, &["policies", name, what]);
+    let answer: Value = place.change(call.query("user", user)).await?;
+    output.answer(|| format!("{done} {name} {word} user {user}"), || answer)
+}

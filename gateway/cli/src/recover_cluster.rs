@@ -1,0 +1,156 @@
+//! `minikv cluster recover`: continues with the surviving nodes after the permanent loss of a
+//! majority.
+//!
+//! Always true: only a loss that the operator has seen is accepted. The server rejects the request
+//! if the cluster has changed since then.
+
+use std::io::{IsTerminal, Write};
+
+use clap::Args;
+use http::Method;
+use minikv_admin::http::recover::{PATH, Recovery};
+use minikv_model::object::dates::rfc3339;
+use minikv_server::cluster::address::parse_node;
+use serde_json::json;
+
+use super::client::Call;
+use super::cluster::ask;
+use super::exit::{Exit, Failure};
+use super::output::Output;
+use super::target::TargetArgs;
+
+pub const HELP: &str = "\
+Examples:
+  minikv cluster recover --lost 2,3               show what would be lost and ask for confirmation
+  minikv cluster recover --lost 2,3 --dry-run     only show what would be lost
+  minikv cluster recover --lost 2,3 --yes         for scripts: confirm that the lost nodes are off and will stay off
+
+Run this command on a surviving node while its server is running. It fails if a lost node still responds or if a majority of the nodes \
+remains. To replace a lost node afterward: minikv server --join TOKEN@HOST:9002 --replace 2";
+
+#[derive(Args, Debug)]
+pub struct RecoverArgs {
+    /// Comma-separated IDs of all permanently lost nodes
+    #[arg(long, value_name = "NODE,...", required = true, value_delimiter = ',')]
+    lost: Vec<String>,
+    /// Show what would be lost without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Confirm, without a prompt, that the lost nodes are powered off and will stay off
+    #[arg(long, conflicts_with = "dry_run")]
+    yes: bool,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+pub async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure> {
+    let lost = args.lost.iter().map(|node| parse_node(node.trim()));
+    let lost: Result<Vec<u64>, _> = lost.collect();
+    let lost = lost.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
+    let lost = list(&lost, ",");
+    let call = |method| Call::new(method).path(PATH).query("lost", &lost);
+    let plan: Recovery = ask(&args.target, call(Method::GET)).await?;
+    if args.dry_run {
+        return output.answer(|| text(&plan), || json!(plan));
+    }
+    if !args.yes {
+        let is_terminal = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+        if output.json || !is_terminal || !agrees(&plan)? {
+            output.answer(|| text(&plan), || json!(plan))?;
+            let again = format!("minikv cluster recover --lost {lost} --yes");
+            output.hint("nothing was changed", &again);
+            return Ok(());
+        }
+    }
+    let incarnation = plan.incarnation.to_string();
+    let run = call(Method::POST).query("incarnation", &incarnation);
+    let done: Recovery = ask(&args.target, run).await?;
+    output.answer(|| done_text(&done), || json!(done))
+}
+
+fn list(nodes: &[u64], between: &str) -> String {
+    let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
+    nodes.join(between)
+}
+
+/// Requires the operator to type the node IDs, so that a habitual "yes" is not enough.
+fn agrees(plan: &Recovery) -> Result<bool, Failure> {
+    let failed = |cause| Failure::io("cannot prompt for confirmation", &cause);
+    let lost = list(&plan.lost, ",");
+    let mut asked = std::io::stderr().lock();
+    write!(
+        asked,
+        "{}\nAre these nodes powered off, and will they stay off? If they are running anywhere, the store will split into two.\nType {lost} to remove them permanently: ",
+        text(plan)
+    )
+    .map_err(failed)?;
+    asked.flush().map_err(failed)?;
+    let mut said = String::new();
+    std::io::stdin().read_line(&mut said).map_err(failed)?;
+    let said: String = said.chars().filter(|c| !c.is_whitespace()).collect();
+    Ok(said == lost)
+}
+
+fn text(plan: &Recovery) -> String {
+    let mut text = format!(
+        "Nodes to remove permanently:  {}\nSurviving nodes:              {}\n\nData stored only on the lost nodes is gone. The surviving nodes have every write up to:\n",
+        list(&plan.lost, ", "),
+        list(&plan.survivors, ", ")
+    );
+    for one in &plan.groups {
+        let until = one.complete_until_ms.map(rfc3339);
+        let until = until.unwrap_or_else(|| "(unknown)".to_owned());
+        text.push_str(&format!("  group {:<3} {until}", one.group));
+        if one.missing_contents > 0 {
+            text.push_str(&format!(
+                "; the data of {} large objects had not been copied here",
+                one.missing_contents
+            ));
+        }
+        text.push('\n');
+    }
+    text.push_str(
+        "Each time is that of the last surviving write. A group with no later writes has lost nothing.\n",
+    );
+    text
+}
+
+fn done_text(done: &Recovery) -> String {
+    format!(
+        "The cluster continues with nodes {}. Nodes {} can never rejoin.\nTo replace them, run the command that `minikv cluster token` prints and add --replace {}\n",
+        list(&done.survivors, ", "),
+        list(&done.lost, ", "),
+        done.lost.first().copied().unwrap_or_default()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use minikv_admin::http::recover::Group;
+
+    use super::*;
+
+    #[test]
+    fn recovery_plan_shows_what_would_be_lost() {
+        let group = |group, complete_until_ms, missing_contents| Group {
+            group,
+            node: 1,
+            members: vec![1],
+            complete_until_ms,
+            missing_contents,
+        };
+        let plan = Recovery {
+            incarnation: 1,
+            lost: vec![2, 3],
+            survivors: vec![1],
+            groups: vec![group(0, Some(1_767_225_600_000), 0), group(1, None, 2)],
+        };
+        let text = text(&plan);
+        assert!(
+            text.contains("Nodes to remove permanently:  2, 3"),
+            "{text}"
+        );
+        assert!(text.contains("group 0   2026-01-01T00:00:00"), "{text}");
+        assert!(text.contains("2 large objects"), "{text}");
+    }
+}

@@ -1,0 +1,104 @@
+//! `minikv replication`: shows the progress of bucket replication to other stores.
+
+use clap::{Args, Subcommand};
+use http::Method;
+use minikv_admin::http::replication::{Begun, Links};
+use minikv_service::ops::replication::{LinkLine, Resync};
+use serde_json::json;
+
+use super::client::Call;
+use super::cluster::ask;
+use super::exit::Failure;
+use super::identity::print;
+use super::ls::to_the_second;
+use super::output::Output;
+use super::target::TargetArgs;
+
+#[derive(Args, Debug)]
+pub struct ReplicationArgs {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, Subcommand)]
+enum What {
+    /// Show replication destinations, the backlog and its age, and failures with their causes
+    #[command(
+        after_help = "Examples:\n  minikv replication status\n  minikv replication status --json | jq .failures"
+    )]
+    Status {
+        #[command(flatten)]
+        target: Box<TargetArgs>,
+    },
+    /// Copy objects that are missing at a bucket's destination: existing objects and those that it rejected earlier
+    #[command(
+        after_help = "Examples:\n  minikv replication resync photos\n  minikv replication status             show the progress\n\nA resync resumes automatically after a restart. Objects that the destination already has are not sent again."
+    )]
+    Resync {
+        /// Name of a bucket that has replication rules
+        bucket: String,
+        #[command(flatten)]
+        target: Box<TargetArgs>,
+    },
+}
+
+const PATH: &str = "/admin/v1/replication";
+
+pub async fn run(args: ReplicationArgs, output: Output) -> Result<(), Failure> {
+    match args.what {
+        What::Status { target } => {
+            let Links { replication } = ask(&target, Call::new(Method::GET).path(PATH)).await?;
+            let header = ["bucket", "replicated to", "waiting", ""];
+            print(output, header, &replication, |link| {
+                let to = format!("{}:{}", link.site, link.destination);
+                [link.bucket.clone(), to, waiting(link), state(link)]
+            })
+        }
+        What::Resync { bucket, target } => {
+            let call = Call::new(Method::POST).path(PATH);
+            let call = call.part(&bucket).part("resync");
+            let begun: Begun = ask(&target, call).await?;
+            output.answer(
+                || format!("started a full resync of {bucket}; run `minikv replication status` to see the progress"),
+                || json!(begun),
+            )
+        }
+    }
+}
+
+fn waiting(link: &LinkLine) -> String {
+    match &link.waiting_since {
+        Some(since) => format!("{} since {}", link.waiting, to_the_second(since)),
+        None => link.waiting.to_string(),
+    }
+}
+
+/// Describes the link's errors and resync progress.
+fn state(link: &LinkLine) -> String {
+    let mut notes = Vec::new();
+    notes.extend(link.error.clone());
+    if let Some(last) = link.failures.last() {
+        notes.push(format!(
+            "{} versions were rejected, most recently {}: {}; run `minikv replication resync {}` to retry them",
+            link.failed, last.key, last.error, link.bucket
+        ));
+    }
+    notes.extend(link.resync.as_ref().and_then(walk));
+    notes.join("; ")
+}
+
+/// Returns `None` if the resync has finished.
+fn walk(resync: &Resync) -> Option<String> {
+    let Resync { keys, sent, .. } = resync;
+    let why = resync
+        .error
+        .as_ref()
+        .map(|error| format!(", blocked by: {error}"));
+    let goes_on = resync.ended_ms == 0;
+    goes_on.then(|| {
+        format!(
+            "existing objects: {keys} keys scanned, {sent} versions sent{}",
+            why.unwrap_or_default()
+        )
+    })
+}

@@ -1,0 +1,230 @@
+//! `minikv server`: starts a server. Every top-level setting of the config file is also a flag.
+
+use std::path::PathBuf;
+
+use clap::builder::{NonEmptyStringValueParser, ValueParser};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use minikv_model::config::settings::{Setting, settings};
+use minikv_model::config::sources::Given;
+use minikv_model::config::{Environment, Origin, load, minio};
+use minikv_server::{self as serve, banner::Ready};
+
+use super::exit::{Exit, Failure, chain};
+use super::output::Output;
+
+const EXAMPLES: &str = "\
+Examples:
+  minikv                                            serve ./minikv-data on localhost only
+  minikv server --data-dir /srv/minikv --s3-addr :9000
+  minikv server /srv/minikv --address :9000 --console-address :9001       MinIO-style arguments
+  minikv server --config minikv.toml
+  minikv server --tls auto
+  MINIKV_ROOT_SECRET_KEY_FILE=/run/secrets/root MINIKV_ROOT_ACCESS_KEY=root minikv server
+
+Flags override environment variables, which override the config file. To read a variable from a file, set NAME_FILE.
+`minikv config example` documents every setting.";
+
+#[derive(Args, Clone, Debug, Default)]
+#[command(after_help = EXAMPLES)]
+pub struct ServerArgs {
+    /// Config file (TOML) [env: MINIKV_CONFIG]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    settings: SettingFlags,
+    /// MinIO-style directory containing public.crt and private.key; without these files, the ports use plain HTTP
+    #[arg(short = 'S', long, value_name = "DIR", conflicts_with_all = ["tls-cert", "tls-key"])]
+    certs_dir: Option<PathBuf>,
+    /// Print and log only warnings and errors
+    #[arg(long)]
+    quiet: bool,
+    /// Accepted for MinIO compatibility; minikv never logs secrets
+    #[arg(long, hide = true)]
+    anonymous: bool,
+}
+
+/// `minikv server`, which also accepts the arguments of `minio server`.
+#[derive(Args, Clone, Debug, Default)]
+pub struct ServerCommand {
+    /// Data directory; same as --data-dir
+    #[arg(value_name = "DIR", conflicts_with = "data-dir", value_parser = NonEmptyStringValueParser::new())]
+    directories: Vec<String>,
+    #[command(flatten)]
+    args: ServerArgs,
+}
+
+impl ServerArgs {
+    pub fn given(&self) -> Given {
+        Given {
+            config: self.config.clone(),
+            flags: self.settings.0.clone(),
+            directories: Vec::new(),
+            certs_dir: self.certs_dir.clone(),
+        }
+    }
+}
+
+impl ServerCommand {
+    pub fn given(&self) -> Given {
+        Given {
+            directories: self.directories.clone(),
+            ..self.args.given()
+        }
+    }
+}
+
+impl From<ServerArgs> for ServerCommand {
+    fn from(args: ServerArgs) -> ServerCommand {
+        ServerCommand {
+            directories: Vec::new(),
+            args,
+        }
+    }
+}
+
+/// Flags generated from the settings, which supply their names, help texts and defaults.
+#[derive(Clone, Debug, Default)]
+struct SettingFlags(Vec<(&'static str, String)>);
+
+fn flags() -> impl Iterator<Item = &'static Setting> {
+    settings().iter().filter(|setting| setting.is_flag())
+}
+
+/// Settings whose values are generated, so they may begin with `-`.
+const PASTED: [&str; 3] = ["join", "root-access-key", "root-secret-key"];
+
+/// Rejects a flag in place of a value: `--root-secret-key $UNSET --data-dir=/srv` must not set a secret that anyone can guess.
+fn pasted_value(value: &str) -> Result<String, &'static str> {
+    let name = value.split_once('=').map_or(value, |(name, _)| name);
+    let is_flag = name.strip_prefix("--").is_some_and(|name| {
+        let server = super::command();
+        let is_named = |arg: &Arg| {
+            let names = arg.get_long_and_visible_aliases();
+            names.is_some_and(|names| names.contains(&name))
+        };
+        server.get_arguments().any(is_named)
+    });
+    if is_flag {
+        return Err("the value is missing: found another flag instead");
+    }
+    Ok(value.to_owned())
+}
+
+impl Args for SettingFlags {
+    fn augment_args(command: Command) -> Command {
+        flags().fold(command, |command, setting| {
+            let default = match &setting.default {
+                Some(toml::Value::String(text)) => format!(" [default: {text}]"),
+                Some(toml::Value::Array(words)) => {
+                    let words: Vec<&str> = words.iter().filter_map(toml::Value::as_str).collect();
+                    format!(" [default: {}]", words.join(","))
+                }
+                Some(value) => format!(" [default: {value}]"),
+                None => String::new(),
+            };
+            let help = format!(
+                "{}{default} [env: {}]",
+                setting.summary(),
+                setting.variables().join(", ")
+            );
+            // `--data-dir "$DIR"` with the variable unset must not fall back to another directory.
+            let value: ValueParser = match setting.path {
+                "data-dir" => NonEmptyStringValueParser::new().into(),
+                path if PASTED.contains(&path) => ValueParser::new(pasted_value),
+                _ => ValueParser::string(),
+            };
+            let mut arg = Arg::new(setting.path)
+                .long(setting.path)
+                .help(help)
+                .action(ArgAction::Set)
+                .allow_hyphen_values(PASTED.contains(&setting.path))
+                .value_parser(value);
+            // MinIO's names for these flags.
+            arg = match setting.path {
+                "s3-addr" => arg.visible_alias("address"),
+                "http-addr" => arg.visible_alias("console-address"),
+                _ => arg,
+            };
+            // `--demo` without a value means true.
+            arg = if matches!(setting.default, Some(toml::Value::Boolean(_))) {
+                arg.num_args(0..=1)
+                    .require_equals(true)
+                    .default_missing_value("true")
+                    .value_name("true|false")
+            } else {
+                arg.value_name(value_name(setting.path))
+            };
+            command.arg(arg)
+        })
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for SettingFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let given = flags().filter_map(|setting| {
+            let value = matches.get_one::<String>(setting.path)?;
+            Some((setting.path, value.clone()))
+        });
+        Ok(SettingFlags(given.collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+fn value_name(path: &str) -> &'static str {
+    match path {
+        "data-dir" => "DIR",
+        "keyring" => "FILE",
+        "advertise-addr" => "HOST:PORT",
+        path if path.ends_with("-addr") => "ADDR",
+        "tls-cert" | "tls-key" => "FILE",
+        path if path.ends_with("-key") => "KEY",
+        "domains" => "NAME,...",
+        "join" => "TOKEN@HOST:PORT",
+        "cluster" => "ID",
+        "zone" => "NAME",
+        "replicas" => "3|5",
+        "replace" => "NODE",
+        "role" => "ROLE",
+        "peers" => "NODE=HOST:PORT,...",
+        "initial-nodes" => "HOST:PORT,...",
+        path if path.ends_with("-ms") => "MILLISECONDS",
+        _ => "WORD",
+    }
+}
+
+pub fn run(command: ServerCommand, output: Output) -> Result<(), Failure> {
+    let given = command.given();
+    let read = move || load(&given, &Environment::of_process());
+    let mut loaded = read()?;
+    minio::drives::refuse_minio_store(&loaded.config.data_dir)?;
+    let ready = match (command.args.quiet, output.json) {
+        (true, _) => Ready::Silent,
+        (false, true) => Ready::Json,
+        (false, false) => Ready::Text,
+    };
+    if ready == Ready::Silent && loaded.origin("log") == Origin::Default {
+        loaded.config.log = "warn".to_owned();
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(|cause| Failure::io("cannot start", &cause))?;
+    let served = runtime.block_on(serve::run(loaded, ready, Box::new(read)));
+    // A stalled disk must not keep the process from exiting.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(2));
+    served.map_err(|error| {
+        let exit = match &error {
+            serve::ServeError::Config(_) | serve::ServeError::Tls(_) => Exit::Config,
+            _ => Exit::Failure,
+        };
+        Failure::new(exit, chain(&error))
+    })
+}

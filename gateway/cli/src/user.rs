@@ -1,0 +1,128 @@
+//! `minikv user`: manages the users stored in the directory, which can be changed at run time.
+
+use clap::{Args, Subcommand};
+use http::Method;
+use minikv_admin::http::identity::{UserRequest, Users};
+use serde_json::Value;
+
+use super::client::Call;
+use super::exit::Failure;
+use super::identity::{Place, print, with_json};
+use super::ls::to_the_second;
+use super::output::Output;
+
+#[derive(Args, Debug)]
+pub struct UserArgs {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, Subcommand)]
+enum What {
+    /// Create a user
+    #[command(
+        after_help = "Examples:\n  minikv user create alice --policy readwrite\n  minikv access-key create --user alice          create the user's first access key\n  minikv user create bob --tenant acme --policy tenant-admin\n\nA user without a policy has no permissions. The built-in policies are readonly, readwrite, writeonly, tenant-admin, operator and admin; `minikv policy ls` shows what each allows."
+    )]
+    Create {
+        /// User name: 1 to 128 letters, digits or any of `-_.@+`
+        name: String,
+        /// Policy to attach to the user; can be repeated
+        #[arg(long = "policy", value_name = "NAME")]
+        policies: Vec<String>,
+        #[command(flatten)]
+        place: Place,
+    },
+    /// List users
+    #[command(after_help = "Examples:\n  minikv user ls\n  minikv user ls --tenant acme --json")]
+    Ls {
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Disable a user. All of the user's access keys stop working immediately.
+    #[command(after_help = "Examples:\n  minikv user disable alice")]
+    Disable(Named),
+    /// Enable a disabled user
+    #[command(after_help = "Examples:\n  minikv user enable alice")]
+    Enable(Named),
+    /// Delete a user and all of the user's access keys. Buckets are kept.
+    #[command(after_help = "Examples:\n  minikv user delete alice")]
+    Delete(Named),
+}
+
+#[derive(Args, Debug)]
+struct Named {
+    /// User name
+    name: String,
+    #[command(flatten)]
+    place: Place,
+}
+
+pub async fn run(args: UserArgs, output: Output) -> Result<(), Failure> {
+    match args.what {
+        What::Create {
+            name,
+            policies,
+            place,
+        } => create(name, policies, &place, output).await,
+        What::Ls { place } => {
+            let Users { users } = place.read(place.call(Method::GET, &["users"])).await?;
+            let header = ["user", "tenant", "policies", "keys", "created", ""];
+            print(output, header, &users, |user| {
+                let notes = if user.enabled { "" } else { "disabled" };
+                [
+                    user.name.clone(),
+                    user.tenant.clone(),
+                    user.policies.join(", "),
+                    user.access_keys.to_string(),
+                    to_the_second(&user.created),
+                    notes.to_owned(),
+                ]
+            })
+        }
+        What::Disable(user) => change(&user, Method::POST, &["disable"], "disabled", output).await,
+        What::Enable(user) => change(&user, Method::POST, &["enable"], "enabled", output).await,
+        What::Delete(user) => change(&user, Method::DELETE, &[], "deleted", output).await,
+    }
+}
+
+async fn create(
+    name: String,
+    policies: Vec<String>,
+    place: &Place,
+    output: Output,
+) -> Result<(), Failure> {
+    let request = UserRequest {
+        name,
+        tenant: place.tenant.clone(),
+        policies,
+    };
+    let call = Call::new(Method::POST).path("/admin/v1/users");
+    let done: Value = place.change(with_json(call, &request)).await?;
+    let name = &request.name;
+    output.answer(|| format!("created user {name}"), || done)?;
+    let of_tenant = match &place.tenant {
+        Some(tenant) => format!(" --tenant {tenant}"),
+        None => String::new(),
+    };
+    if request.policies.is_empty() {
+        output.hint(
+            &format!("{name} has no policy and therefore no permissions"),
+            &format!("minikv policy attach readwrite --user {name}{of_tenant}"),
+        );
+    }
+    Ok(())
+}
+
+async fn change(
+    user: &Named,
+    method: Method,
+    what: &[&str],
+    done: &str,
+    output: Output,
+) -> Result<(), Failure> {
+    let name = &user.name;
+    let path = [&["users", name][..], what].concat();
+    let call = user.place.call(method, &path);
+    let answer: Value = user.place.change(call).await?;
+    output.answer(|| format!("{done} user {name}"), || answer)
+}

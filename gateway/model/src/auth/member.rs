@@ -1,0 +1,270 @@
+//! A directory user and its access key, as of when the request's key was read, and their
+//! permissions.
+//!
+//! ```text
+//!                            in its own tenant                        in another one
+//!   Deny of any policy       no                                       no
+//!   Allow                    of the user's or of the bucket's         of the user's and of the bucket's
+//!   an ACL (`acl`)           counts as an Allow of the bucket's policy
+//!   the key has a policy     it must allow it, too                    it must allow it, too
+//! ```
+//! Always true: these values are immutable. When users, keys or policies change, requests get a new
+//! `Member` (`tenancy::identity`).
+
+use std::sync::Arc;
+
+use super::acl::{self, Granted};
+use super::action::Action;
+use super::caller::Caller;
+use super::facts::{CallFacts, SaidTags};
+use super::permit::{Decision, Reason, Target};
+use super::policy::{Policy, Question, Resource, Verdict, Who};
+use super::principal::account_number;
+
+/// See the module documentation.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Member {
+    /// The user's name, unique in its tenant.
+    pub user: Arc<str>,
+    /// The user's permissions.
+    pub policies: Vec<Attached>,
+    /// The key's own policy, if it restricts the user's permissions.
+    pub narrowed_by: Option<Arc<Policy>>,
+    /// When the key expires, in ms since 1970.
+    pub expires_ms: Option<u64>,
+    /// Identifies the key's secret. It changes on rotation.
+    pub secret: Arc<str>,
+    /// The identity revision at which this was read.
+    pub revision: u64,
+}
+
+/// A policy under the name with which it was attached.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Attached {
+    pub name: Arc<str>,
+    pub policy: Arc<Policy>,
+}
+
+impl Member {
+    /// The combined decision of the user's policies and the key's policy.
+    pub fn says(&self, question: &Question<'_>) -> Option<Decision> {
+        let narrowed = self.narrowed_by.as_ref();
+        match narrowed.map(|policy| policy.says(question)) {
+            None | Some(Verdict::Allow(_)) => {}
+            Some(_) => return Some(Decision::Denied(Reason::KeyPolicy)),
+        }
+        let mut allowed = None;
+        for Attached { name, policy } in &self.policies {
+            let reason = |statement| Reason::UserPolicy(name.clone(), statement);
+            match policy.says(question) {
+                Verdict::Deny(statement) => return Some(Decision::Denied(reason(statement))),
+                Verdict::Allow(statement) if allowed.is_none() => {
+                    allowed = Some(Decision::Allowed(reason(statement)));
+                }
+                _ => {}
+            }
+        }
+        allowed
+    }
+}
+
+pub(super) fn decide(
+    caller: &Caller,
+    member: &Member,
+    action: Action,
+    target: &Target<'_>,
+    tags: SaidTags<'_>,
+) -> Decision {
+    let (tenant, resource, rules) = match *target {
+        Target::Service { bucket } => {
+            let resource = bucket.map_or(Resource::Service, Resource::Bucket);
+            (caller.tenant, resource, None)
+        }
+        Target::Bucket {
+            name,
+            tenant,
+            rules,
+            key,
+            ..
+        } => {
+            let object = |key| Resource::Object { bucket: name, key };
+            (
+                tenant,
+                key.map_or(Resource::Bucket(name), object),
+                Some(rules),
+            )
+        }
+    };
+    let (account, here) = (account_number(caller.tenant), account_number(tenant));
+    let question = Question {
+        who: Who::Somebody {
+            account: &account,
+            user: Some(&member.user),
+            canonical_id: caller.canonical_id(),
+        },
+        action,
+        resource,
+        facts: &CallFacts {
+            caller,
+            account: &here,
+            tags,
+        },
+    };
+    let of_user = member.says(&question);
+    if let Some(denied @ Decision::Denied(_)) = of_user {
+        return denied;
+    }
+    let of_bucket = rules.and_then(|rules| rules.policy.as_ref());
+    let said = of_bucket.map_or(Verdict::Nothing, |policy| policy.says(&question));
+    let other = rules.and_then(|rules| acl::other_owner(rules, tags.acl, action));
+    let is_home = caller.tenant == other.map_or(tenant, |other| other.tenant);
+    let said = match said {
+        // The bucket owner cannot grant access to an object with a different owner.
+        Verdict::Allow(_) | Verdict::AllowAccount(_) if other.is_some() => Verdict::Nothing,
+        said => said,
+    };
+    let granted = rules.map_or(Granted::Nothing, |rules| {
+        acl::granted(rules, tags.acl, caller, action)
+    });
+    let is_blocked = rules.is_some_and(|rules| rules.blocks_public()) && caller.tenant != tenant;
+    match (said, of_user) {
+        (Verdict::Deny(statement), _) => Decision::Denied(Reason::BucketPolicy(statement)),
+        (_, Some(allowed)) if is_home => allowed,
+        (Verdict::Allow(statement), None) if is_home => {
+            Decision::Allowed(Reason::BucketPolicy(statement))
+        }
+        (_, None) if is_home && granted == Granted::ToCaller => Decision::Allowed(Reason::Acl),
+        (Verdict::Nothing, _) if granted == Granted::Nothing => Decision::Denied(Reason::Nothing),
+        (_, Some(_)) if is_blocked => Decision::Denied(Reason::PublicAccessBlock),
+        (_, Some(allowed)) => allowed,
+        (_, None) => Decision::Denied(Reason::Nothing),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use minikv_base::ids::TenantId;
+
+    use super::*;
+    use crate::auth::permit::{BucketRules, permit};
+    use crate::auth::policy::{Kind, builtin};
+    use crate::auth::principal::{Principal, owner_id};
+    use crate::object::acl::{Acl, Grant, Grantee, Ownership, Permission};
+
+    const HOME: TenantId = TenantId(1);
+    const ABROAD: TenantId = TenantId(2);
+
+    fn user(policies: &[&str], narrowed_by: Option<&str>) -> Principal {
+        let policy = |name: &str| Arc::new(builtin::find(name).unwrap().policy.clone());
+        let attached = policies.iter().map(|name| Attached {
+            name: (*name).into(),
+            policy: policy(name),
+        });
+        let member = Member {
+            user: "alice".into(),
+            policies: attached.collect(),
+            narrowed_by: narrowed_by.map(policy),
+            expires_ms: None,
+            secret: "".into(),
+            revision: 1,
+        };
+        Principal::member("AK", HOME, "id-of-alice", member)
+    }
+
+    fn may(who: &Principal, action: Action, tenant: TenantId, rules: &BucketRules) -> bool {
+        let target = Target::Bucket {
+            name: "bucket",
+            tenant,
+            owner: "bob",
+            rules,
+            key: Some("key"),
+        };
+        let caller = Caller::alone(who.clone());
+        permit(&caller, action, &target, SaidTags::default()).is_ok()
+    }
+
+    fn rules(effect: &str) -> BucketRules {
+        let text = format!(
+            "{{\"Version\":\"2012-10-17\",\"Statement\":{{\"Effect\":\"{effect}\",\"Principal\":{{\"AWS\":\
+             \"arn:aws:iam::000000000001:user/alice\"}},\"Action\":\"s3:GetObject\",\"Resource\":\"arn:aws:s3:::bucket/*\"}}}}"
+        );
+        BucketRules {
+            policy: Some(Policy::parse(text.as_bytes(), Kind::Bucket("bucket")).unwrap()),
+            ..BucketRules::default()
+        }
+    }
+
+    /// The table at the head of this file.
+    #[test]
+    fn user_and_bucket_decide_together() {
+        use Action::{GetObject, PutObject};
+        let (none, allow, deny) = (BucketRules::default(), rules("Allow"), rules("Deny"));
+        let (nothing, reader) = (user(&[], None), user(&["readonly"], None));
+        assert!(may(&reader, GetObject, HOME, &none));
+        assert!(!may(&reader, PutObject, HOME, &none));
+        assert!(!may(&reader, GetObject, HOME, &deny));
+        assert!(!may(&nothing, GetObject, HOME, &none));
+        assert!(may(&nothing, GetObject, HOME, &allow));
+        assert!(!may(&reader, GetObject, ABROAD, &none));
+        assert!(!may(&nothing, GetObject, ABROAD, &allow));
+        assert!(may(&reader, GetObject, ABROAD, &allow));
+        assert!(!may(&reader, PutObject, ABROAD, &allow));
+    }
+
+    /// Even a bucket policy cannot give a key more than its own policy allows.
+    #[test]
+    fn key_is_limited_by_its_own_policy() {
+        let writer = user(&["readwrite"], Some("writeonly"));
+        assert!(may(
+            &writer,
+            Action::PutObject,
+            HOME,
+            &BucketRules::default()
+        ));
+        assert!(!may(
+            &writer,
+            Action::GetObject,
+            HOME,
+            &BucketRules::default()
+        ));
+        assert!(!may(&writer, Action::GetObject, HOME, &rules("Allow")));
+    }
+
+    /// As in AWS, an ACL grants access on the bucket's side, and the caller's own tenant must also
+    /// allow it.
+    #[test]
+    fn acl_counts_as_an_allow_from_the_bucket_owner() {
+        use Action::{GetObject, ListBucket, PutObject};
+        let acl = |grantee| {
+            let grant = Grant {
+                grantee,
+                permission: Permission::Read,
+            };
+            BucketRules {
+                ownership: Some(Ownership::ObjectWriter),
+                acl: Some(Acl::new(vec![grant]).unwrap()),
+                ..BucketRules::default()
+            }
+        };
+        let (nothing, reader) = (user(&[], None), user(&["readonly"], None));
+        for grantee in [
+            Grantee::AllUsers,
+            Grantee::Id("id-of-alice".into()),
+            Grantee::Id(owner_id(HOME)),
+        ] {
+            let is_tenant = grantee == Grantee::Id(owner_id(HOME));
+            let rules = acl(grantee);
+            assert!(may(&reader, ListBucket, ABROAD, &rules));
+            assert!(!may(&nothing, ListBucket, ABROAD, &rules));
+            assert_eq!(may(&nothing, ListBucket, HOME, &rules), !is_tenant);
+            assert!(!may(&reader, PutObject, ABROAD, &rules));
+            assert!(
+                !may(&reader, GetObject, ABROAD, &rules),
+                "the object has an ACL of its own"
+            );
+        }
+        let writer = user(&["readwrite"], Some("writeonly"));
+        assert!(!may(&writer, ListBucket, ABROAD, &acl(Grantee::AllUsers)));
+    }
+}

@@ -1,0 +1,178 @@
+//! The condition keys that a policy may use.
+//!
+//! Always true: a policy with an unknown key is rejected, so no condition is stored that would not
+//! be evaluated.
+//!
+//! `Facts` must provide every `FromRequest` key. A condition on a key that it omits would be
+//! evaluated as if no request had it.
+
+use super::Syntax;
+use super::error::quoted;
+use crate::object::nearest::nearest;
+
+/// Where a key's value comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Source {
+    /// From `Who`, computed within the policy module.
+    Caller,
+    /// From `Facts`.
+    FromRequest,
+    /// Never present in minikv: AWS networks, organizations, access points, one-time passwords.
+    /// AWS's rules for a missing key apply, as they would in AWS for an external request.
+    Nobody,
+}
+
+use Source::{Caller, FromRequest, Nobody};
+
+/// Name and source. A name that ends with `/` is followed by a tag name.
+pub const KEYS: &[(&str, Source)] = &[
+    ("aws:PrincipalAccount", Caller),
+    ("aws:PrincipalArn", Caller),
+    ("aws:PrincipalIsAWSService", Caller),
+    ("aws:PrincipalType", Caller),
+    ("aws:ViaAWSService", Caller),
+    ("aws:userid", Caller),
+    ("aws:username", Caller),
+    // 2026-12-31T10:00:00Z
+    ("aws:CurrentTime", FromRequest),
+    // Seconds since 1970.
+    ("aws:EpochTime", FromRequest),
+    ("aws:Referer", FromRequest),
+    ("aws:RequestedRegion", FromRequest),
+    // Tags that CreateBucket and PutBucketTagging send.
+    ("aws:RequestTag/", FromRequest),
+    ("aws:ResourceAccount", FromRequest),
+    // true, false
+    ("aws:SecureTransport", FromRequest),
+    ("aws:SourceIp", FromRequest),
+    // The names of those tags.
+    ("aws:TagKeys", FromRequest),
+    // When the temporary credentials were issued.
+    ("aws:TokenIssueTime", FromRequest),
+    ("aws:UserAgent", FromRequest),
+    ("s3:ExistingObjectTag/", FromRequest),
+    // false when creating a multipart upload or uploading a part, true for a request that creates
+    // an object.
+    ("s3:ObjectCreationOperation", FromRequest),
+    ("s3:RequestObjectTag/", FromRequest),
+    ("s3:RequestObjectTagKeys", FromRequest),
+    ("s3:ResourceAccount", FromRequest),
+    // 1.2, 1.3
+    ("s3:TlsVersion", FromRequest),
+    // REST-HEADER, REST-QUERY-STRING, POST
+    ("s3:authType", FromRequest),
+    ("s3:delimiter", FromRequest),
+    ("s3:if-match", FromRequest),
+    ("s3:if-none-match", FromRequest),
+    ("s3:locationconstraint", FromRequest),
+    ("s3:max-keys", FromRequest),
+    ("s3:object-lock-legal-hold", FromRequest),
+    ("s3:object-lock-mode", FromRequest),
+    ("s3:object-lock-remaining-retention-days", FromRequest),
+    ("s3:object-lock-retain-until-date", FromRequest),
+    ("s3:prefix", FromRequest),
+    // In ms.
+    ("s3:signatureAge", FromRequest),
+    // AWS4-HMAC-SHA256, AWS
+    ("s3:signatureversion", FromRequest),
+    ("s3:versionid", FromRequest),
+    ("s3:x-amz-acl", FromRequest),
+    ("s3:x-amz-content-sha256", FromRequest),
+    // BUCKET/KEY
+    ("s3:x-amz-copy-source", FromRequest),
+    ("s3:x-amz-grant-full-control", FromRequest),
+    ("s3:x-amz-grant-read", FromRequest),
+    ("s3:x-amz-grant-read-acp", FromRequest),
+    ("s3:x-amz-grant-write", FromRequest),
+    ("s3:x-amz-grant-write-acp", FromRequest),
+    ("s3:x-amz-metadata-directive", FromRequest),
+    ("s3:x-amz-object-ownership", FromRequest),
+    ("s3:x-amz-server-side-encryption", FromRequest),
+    (
+        "s3:x-amz-server-side-encryption-aws-kms-key-id",
+        FromRequest,
+    ),
+    (
+        "s3:x-amz-server-side-encryption-customer-algorithm",
+        FromRequest,
+    ),
+    ("s3:x-amz-storage-class", FromRequest),
+    ("s3:x-amz-website-redirect-location", FromRequest),
+    ("aws:CalledVia", Nobody),
+    ("aws:CalledViaFirst", Nobody),
+    ("aws:CalledViaLast", Nobody),
+    ("aws:FederatedProvider", Nobody),
+    ("aws:MultiFactorAuthAge", Nobody),
+    ("aws:MultiFactorAuthPresent", Nobody),
+    ("aws:PrincipalOrgID", Nobody),
+    ("aws:PrincipalOrgPaths", Nobody),
+    ("aws:PrincipalServiceName", Nobody),
+    ("aws:PrincipalServiceNamesList", Nobody),
+    ("aws:PrincipalTag/", Nobody),
+    ("aws:ResourceOrgID", Nobody),
+    ("aws:ResourceOrgPaths", Nobody),
+    ("aws:ResourceTag/", Nobody),
+    ("aws:SourceAccount", Nobody),
+    ("aws:SourceArn", Nobody),
+    ("aws:SourceIdentity", Nobody),
+    ("aws:SourceOrgID", Nobody),
+    ("aws:SourceOrgPaths", Nobody),
+    ("aws:SourceOwner", Nobody),
+    ("aws:SourceVpc", Nobody),
+    ("aws:SourceVpcArn", Nobody),
+    ("aws:SourceVpce", Nobody),
+    ("aws:VpcSourceIp", Nobody),
+    ("aws:VpceAccount", Nobody),
+    ("aws:VpceOrgID", Nobody),
+    ("aws:VpceOrgPaths", Nobody),
+    ("s3:AccessGrantsInstanceArn", Nobody),
+    ("s3:AccessPointNetworkOrigin", Nobody),
+    ("s3:AccessPointTag/", Nobody),
+    ("s3:BucketTag/", Nobody),
+    ("s3:DataAccessPointAccount", Nobody),
+    ("s3:DataAccessPointArn", Nobody),
+    ("s3:InventoryAccessibleOptionalFields", Nobody),
+    ("s3:destinationRegion", Nobody),
+    ("s3:isReplicationPauseRequest", Nobody),
+];
+
+/// Prefixes of MinIO's keys for identity providers, groups and STS. No request has a value for them.
+const OF_MINIO: [&str; 5] = ["jwt:", "ldap:", "sts:", "svc:", "aws:groups"];
+
+/// Returns the key in lowercase, the form used for lookups. The error suggests a correction.
+pub(super) fn read(written: &str, syntax: Syntax) -> Result<String, String> {
+    let key = written.to_ascii_lowercase();
+    if syntax == Syntax::Minio {
+        // In MinIO, the user ID is the user name.
+        if key == "aws:userid" {
+            return Ok("aws:username".to_owned());
+        }
+        if OF_MINIO.iter().any(|prefix| key.starts_with(prefix)) {
+            return Ok(key);
+        }
+    }
+    let is_known = KEYS.iter().any(|(name, _)| {
+        let name = name.to_ascii_lowercase();
+        match name.ends_with('/') {
+            true => key.len() > name.len() && key.starts_with(&name),
+            false => key == name,
+        }
+    });
+    if is_known {
+        return Ok(key);
+    }
+    let names = KEYS.iter().map(|(name, _)| *name);
+    Err(match nearest(written, names) {
+        Some(near) if near.ends_with('/') => {
+            format!(
+                "{} is unknown; did you mean {near}NAME-OF-A-TAG?",
+                quoted(written)
+            )
+        }
+        Some(near) => format!("{} is unknown; did you mean {near}?", quoted(written)),
+        None => format!(
+            "{} is unknown; write one of S3's keys, such as aws:SourceIp or s3:prefix",
+            quoted(written)
+        ),
+    })
+}

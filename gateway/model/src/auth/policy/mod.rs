@@ -1,0 +1,286 @@
+//! Parses and evaluates access policies in AWS's JSON format.
+//!
+//! ```text
+//!   text -> json (values and offsets) -> statement {principals, actions, resources, conditions} -> Policy
+//!   Question {who, action, resource, facts} -> says -> Verdict
+//! ```
+//! Always true:
+//! * a policy with any part that is not understood is rejected, with the position and a suggested
+//!   fix;
+//! * a Deny overrides every Allow, regardless of order;
+//! * evaluation takes at most the length of the policy times the length of the request, for any
+//!   policy.
+//!
+//! No I/O. Elsewhere: which policies apply, and what a verdict means for a caller from another
+//! tenant (`auth::permit`).
+
+mod actions;
+pub mod builtin;
+mod conditions;
+mod dialect;
+mod error;
+mod exposure;
+mod extent;
+mod json;
+pub mod keys;
+mod minio_actions;
+mod pattern;
+mod principals;
+mod public;
+mod request;
+mod resources;
+mod statement;
+#[cfg(test)]
+mod tests;
+mod values;
+
+pub use dialect::Dialect;
+pub use error::PolicyError;
+use error::{Refusal, refusal};
+use json::Content;
+use principals::Reach;
+use request::Request;
+pub use request::{Facts, NoFacts, Question, Resource, Who};
+use statement::{Effect, Statement, unknown_field};
+
+use crate::object::text;
+
+/// Maximum size of a policy in bytes, as in S3.
+pub const LONGEST: usize = 20 * 1024;
+
+/// What the policy is attached to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind<'a> {
+    /// The bucket with this name. Its statements specify principals.
+    Bucket(&'a str),
+    /// A user, an access key or a session.
+    User,
+}
+
+/// The result of evaluating a policy. The number is the 0-based index of the deciding statement
+/// (`Policy::describe`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    Allow(usize),
+    /// A bucket policy allows it to the caller's account as a whole. As in AWS, the account must
+    /// delegate it: the caller is allowed only if its own policies also allow it, whether or not it
+    /// is in the bucket's tenant.
+    AllowAccount(usize),
+    Deny(usize),
+    Nothing,
+}
+
+/// Whether `${...}` is a variable, as it is from version 2012-10-17.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Syntax {
+    Plain,
+    WithVariables,
+    /// With variables in every version, and with MinIO's names.
+    Minio,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct Policy {
+    text: String,
+    statements: Vec<Statement>,
+    dialect: Dialect,
+    /// It spells `Id` as MinIO does.
+    has_minio_id: bool,
+}
+
+impl Policy {
+    /// Parses a policy in AWS's dialect, in any of the text encodings that editors use.
+    pub fn parse(bytes: &[u8], kind: Kind<'_>) -> Result<Policy, PolicyError> {
+        Policy::parse_in(bytes, kind, Dialect::Aws)
+    }
+
+    /// Parses a user or access key policy. Only these can use a dialect other than AWS's.
+    pub fn parse_user(bytes: &[u8], dialect: Dialect) -> Result<Policy, PolicyError> {
+        Policy::parse_in(bytes, Kind::User, dialect)
+    }
+
+    fn parse_in(bytes: &[u8], kind: Kind<'_>, dialect: Dialect) -> Result<Policy, PolicyError> {
+        if bytes.len() > LONGEST {
+            let advice = format!(
+                "it is {} bytes long, and the limit is {LONGEST}; use wildcards or fewer statements",
+                bytes.len()
+            );
+            let message = "Policy exceeds the maximum allowed document size";
+            return Err(refusal(0, message, advice).in_text(""));
+        }
+        let text = text::read(bytes, text::Syntax::Json)?;
+        read(&text, kind, dialect).map_err(|refusal| refusal.in_text(&text))
+    }
+
+    pub fn dialect(&self) -> Dialect {
+        self.dialect
+    }
+
+    /// Whether builds before cluster version 7 cannot read it, or would give it another meaning.
+    pub fn uses_minio_features(&self) -> bool {
+        let mut statements = self.statements.iter();
+        self.dialect == Dialect::Minio
+            || self.has_minio_id
+            || statements.any(|statement| statement.has_minio_action)
+    }
+
+    /// The text as submitted, except for any byte-order mark and Windows line endings.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub fn says(&self, question: &Question<'_>) -> Verdict {
+        let request = Request::new(question, self.dialect);
+        let mut verdict = Verdict::Nothing;
+        for (number, statement) in self.statements.iter().enumerate() {
+            let reach = statement.reach(question.action, &request);
+            match (statement.effect, reach, verdict) {
+                (_, Reach::No, _) => {}
+                (Effect::Deny, ..) => return Verdict::Deny(number),
+                (_, Reach::Yes, Verdict::Nothing | Verdict::AllowAccount(_)) => {
+                    verdict = Verdict::Allow(number);
+                }
+                (_, Reach::Account, Verdict::Nothing) => verdict = Verdict::AllowAccount(number),
+                _ => {}
+            }
+        }
+        verdict
+    }
+
+    /// Describes a statement: `statement 2, "PublicRead", line 14`.
+    pub fn describe(&self, statement: usize) -> String {
+        let number = statement + 1;
+        match self.statements.get(statement) {
+            None => format!("statement {number}"),
+            Some(Statement { sid, line, .. }) => match sid.as_deref() {
+                None | Some("") => format!("statement {number}, line {line}"),
+                Some(sid) => format!("statement {number}, {sid:?}, line {line}"),
+            },
+        }
+    }
+
+    /// The statement's `Sid`, if not empty.
+    pub fn sid(&self, statement: usize) -> Option<&str> {
+        let sid = self.statements.get(statement)?.sid.as_deref();
+        sid.filter(|sid| !sid.is_empty())
+    }
+
+    /// Whether the policy is public as AWS defines it: it grants access to principals that it does
+    /// not list.
+    pub fn is_public(&self) -> bool {
+        self.statements.iter().any(public::is_public)
+    }
+
+    /// Rejects a policy that grants access outside the bucket's own account, since other accounts
+    /// could not address the bucket.
+    pub fn stays_within(&self, account: &str) -> Result<(), PolicyError> {
+        let leaves = |statement: &&Statement| {
+            let principals = statement.principals.as_ref();
+            statement.effect == Effect::Allow
+                && principals.is_some_and(|principals| !principals.are_within(account))
+        };
+        match self.statements.iter().find(leaves) {
+            None => Ok(()),
+            Some(statement) => Err(PolicyError {
+                message: "Invalid principal in policy".into(),
+                line: statement.line,
+                column: 1,
+                advice: format!(
+                    "this tenant has its own bucket namespace, so other accounts cannot access its buckets; specify users of account {account}"
+                ),
+            }),
+        }
+    }
+
+    /// Whether a verdict can depend on an object's tags, so that they must be read first.
+    pub fn asks_object_tags(&self) -> bool {
+        self.uses_key(|key| key.starts_with("s3:existingobjecttag/"))
+    }
+
+    /// Whether a condition or a variable has a key, in lower case, for which `asks` is true.
+    pub fn uses_key(&self, asks: fn(&str) -> bool) -> bool {
+        self.statements.iter().any(|statement| {
+            let mut conditions = statement.conditions.iter();
+            let mut patterns = statement.resources.patterns();
+            patterns.any(|pattern| pattern.variables().any(asks))
+                || conditions.any(|condition| {
+                    let patterns = condition.patterns();
+                    let mut variables = patterns.iter().flat_map(|pattern| pattern.variables());
+                    asks(&condition.key) || variables.any(asks)
+                })
+        })
+    }
+}
+
+const ELEMENTS: [&str; 3] = ["Version", "Id", "Statement"];
+
+fn read(text: &str, kind: Kind<'_>, dialect: Dialect) -> Result<Policy, Refusal> {
+    if !text.trim_start().starts_with('{') {
+        return Err(refusal(
+            0,
+            "Policies must be valid JSON and the first byte must be '{'",
+            "write {\"Version\": \"2012-10-17\", \"Statement\": [...]}",
+        ));
+    }
+    let document = json::read(text)?;
+    let Content::Object(members) = &document.content else {
+        return Err(refusal(
+            document.at,
+            error::INVALID_JSON,
+            "write a policy in braces",
+        ));
+    };
+    let (mut syntax, mut statements) = (Syntax::Plain, None);
+    for member in members {
+        match (member.name.as_str(), &member.value.content) {
+            (_, Content::Null) if dialect == Dialect::Minio => {}
+            ("Version", Content::Text(version))
+                if version.is_empty() && dialect == Dialect::Minio => {}
+            ("Version", Content::Text(version)) if version == "2012-10-17" => {
+                syntax = Syntax::WithVariables;
+            }
+            ("Version", Content::Text(version)) if version == "2008-10-17" => {}
+            ("Version", _) => {
+                return Err(refusal(
+                    member.value.at,
+                    "The policy must contain a valid version string",
+                    "write \"Version\": \"2012-10-17\"",
+                ));
+            }
+            ("Id" | "ID", Content::Text(_)) => {}
+            ("Id" | "ID", _) => {
+                let message = "Invalid policy syntax";
+                return Err(refusal(member.value.at, message, "write Id as a string"));
+            }
+            ("Statement", _) => statements = Some(&member.value),
+            (name, _) => return Err(unknown_field(member.at, name, &ELEMENTS)),
+        }
+    }
+    let Some(statements) = statements else {
+        let advice = "add \"Statement\": [{\"Effect\": ...}]";
+        return Err(refusal(
+            document.at,
+            "Missing required field Statement",
+            advice,
+        ));
+    };
+    let all = match &statements.content {
+        Content::Array(all) if all.is_empty() => {
+            let message = "Could not parse the policy: Statement is empty!";
+            let advice = "write a statement, or delete the policy";
+            return Err(refusal(statements.at, message, advice));
+        }
+        Content::Array(all) => all.as_slice(),
+        _ => std::slice::from_ref(statements),
+    };
+    if dialect == Dialect::Minio {
+        syntax = Syntax::Minio;
+    }
+    let read = |one| Statement::read(one, text, kind, syntax);
+    Ok(Policy {
+        text: text.to_owned(),
+        statements: all.iter().map(read).collect::<Result<_, _>>()?,
+        dialect,
+        has_minio_id: members.iter().any(|member| member.name == "ID"),
+    })
+}

@@ -1,0 +1,312 @@
+//! One statement of a policy.
+
+use super::actions::{ActionList, Actions};
+use super::conditions::{self, Condition};
+use super::error::{Refusal, place, quoted, refusal};
+use super::json::{Content, Value};
+use super::pattern::Match;
+use super::principals::{Principals, Reach};
+use super::request::Request;
+use super::resources::Resources;
+use super::{Kind, Syntax};
+use crate::auth::action::{Action, Scope};
+use crate::object::nearest::nearest;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Effect {
+    Allow,
+    Deny,
+}
+
+impl Effect {
+    fn opposite(self) -> Effect {
+        match self {
+            Effect::Allow => Effect::Deny,
+            Effect::Deny => Effect::Allow,
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Statement {
+    pub sid: Option<String>,
+    /// Where it begins in the policy.
+    pub line: usize,
+    pub effect: Effect,
+    /// `None` means the user that the policy is attached to.
+    pub principals: Option<Principals>,
+    pub actions: Actions,
+    /// The actions that MinIO's `admin:` actions map to. Resources do not restrict them.
+    pub admin_actions: Actions,
+    /// It names an action that builds before cluster version 7 reject.
+    pub has_minio_action: bool,
+    pub resources: Resources,
+    /// `NotResource`
+    pub is_elsewhere: bool,
+    pub conditions: Vec<Condition>,
+}
+
+const ELEMENTS: [&str; 9] = [
+    "Sid",
+    "Effect",
+    "Principal",
+    "NotPrincipal",
+    "Action",
+    "NotAction",
+    "Resource",
+    "NotResource",
+    "Condition",
+];
+
+impl Statement {
+    pub fn read(
+        value: &Value,
+        text: &str,
+        kind: Kind<'_>,
+        syntax: Syntax,
+    ) -> Result<Statement, Refusal> {
+        let found = Elements::of(value, syntax)?;
+        let effect = found.effect()?;
+        let principals = found.principals(kind, effect, syntax)?;
+
+        let (value_of_action, is_negated) = found.either("Action", "NotAction")?;
+        let on_listed = if is_negated {
+            effect.opposite()
+        } else {
+            effect
+        };
+        let ActionList {
+            mut actions,
+            mut admin_actions,
+            mut named,
+            has_minio_action,
+        } = ActionList::read(value_of_action, kind, syntax, on_listed)?;
+        let needs_resources = is_negated || !named.is_empty();
+        if is_negated {
+            actions = actions.union(admin_actions).all_but(kind);
+            (admin_actions, named) = (Actions::NONE, Vec::new());
+        }
+        let (resources, is_elsewhere) = if needs_resources {
+            let (value, is_elsewhere) = found.either("Resource", "NotResource")?;
+            (Resources::read(value, kind, syntax)?, is_elsewhere)
+        } else {
+            (Resources::NONE, false)
+        };
+        if let Kind::Bucket(bucket) = kind
+            && !is_elsewhere
+        {
+            let is_useless =
+                |scopes: &[Scope]| !scopes.iter().any(|one| resources.apply(bucket, *one));
+            if let Some(useless) = named.iter().find(|named| is_useless(&named.scopes)) {
+                let other = match useless.scopes.contains(&Scope::Object) {
+                    true => format!(
+                        "this action applies to objects: add \"arn:aws:s3:::{bucket}/*\" to Resource"
+                    ),
+                    false => format!(
+                        "this action applies to the bucket: add \"arn:aws:s3:::{bucket}\" to Resource"
+                    ),
+                };
+                let message = "Action does not apply to any resource(s) in statement";
+                return Err(refusal(useless.at, message, other));
+            }
+        }
+        let conditions = match found.get("Condition") {
+            None => Vec::new(),
+            Some(value) => conditions::read(value, syntax)?,
+        };
+        if kind != Kind::User
+            && let Some(condition) = conditions.iter().find(|one| one.is_about_listings())
+            && let Some(other) = named.iter().find(|named| !lists(named.actions))
+        {
+            let message =
+                "Conditions do not apply to combination of actions and resources in statement";
+            let advice = format!(
+                "only listings have {}; move this action to a separate statement",
+                condition.key
+            );
+            return Err(refusal(other.at, message, advice));
+        }
+        Ok(Statement {
+            sid: found.sid()?,
+            line: place(text, value.at).0,
+            effect,
+            principals,
+            actions,
+            admin_actions,
+            has_minio_action,
+            resources,
+            is_elsewhere,
+            conditions,
+        })
+    }
+
+    /// Whether the statement applies to this request, and how it applies to the caller.
+    pub fn reach(&self, action: Action, request: &Request<'_>) -> Reach {
+        let is_admin = self.admin_actions.has(action);
+        if !is_admin && !self.actions.has(action) {
+            return Reach::No;
+        }
+        let reach = match &self.principals {
+            None => Reach::Yes,
+            Some(principals) => principals.reach(request.who),
+        };
+        if reach == Reach::No || !(is_admin || self.is_about(request)) {
+            return Reach::No;
+        }
+        let mut conditions = self.conditions.iter();
+        match conditions.all(|condition| condition.holds(request, self.effect)) {
+            true => reach,
+            false => Reach::No,
+        }
+    }
+
+    fn is_about(&self, request: &Request<'_>) -> bool {
+        match self.resources.matches(request) {
+            Match::Yes => !self.is_elsewhere,
+            Match::No => self.is_elsewhere,
+            Match::Unknown => self.is_elsewhere && self.effect == Effect::Deny,
+        }
+    }
+}
+
+fn lists(actions: Actions) -> bool {
+    let listings = [
+        Action::ListBucket,
+        Action::ListBucketVersions,
+        Action::ListBucketMultipartUploads,
+    ];
+    listings.iter().any(|listing| actions.has(*listing))
+}
+
+/// The named elements of a statement.
+struct Elements<'a> {
+    at: usize,
+    members: Vec<(&'a str, &'a Value)>,
+}
+
+impl<'a> Elements<'a> {
+    fn of(value: &'a Value, syntax: Syntax) -> Result<Elements<'a>, Refusal> {
+        let Content::Object(members) = &value.content else {
+            let advice = "write a statement in braces: {\"Effect\": ...}";
+            return Err(refusal(value.at, "Invalid policy syntax", advice));
+        };
+        for member in members {
+            if !ELEMENTS.contains(&member.name.as_str()) {
+                return Err(unknown_field(member.at, &member.name, &ELEMENTS));
+            }
+        }
+        let is_absent =
+            |value: &Value| syntax == Syntax::Minio && matches!(value.content, Content::Null);
+        let members = members.iter().filter(|one| !is_absent(&one.value));
+        Ok(Elements {
+            at: value.at,
+            members: members.map(|one| (one.name.as_str(), &one.value)).collect(),
+        })
+    }
+
+    fn get(&self, name: &str) -> Option<&'a Value> {
+        let mut members = self.members.iter();
+        members
+            .find(|(one, _)| *one == name)
+            .map(|(_, value)| *value)
+    }
+
+    fn missing(&self, name: &str) -> Refusal {
+        let message = format!("Missing required field {name}");
+        refusal(
+            self.at,
+            message,
+            format!("add \"{name}\" to this statement"),
+        )
+    }
+
+    /// The value of exactly one of two elements, and whether it is the second.
+    fn either(&self, name: &str, not_name: &str) -> Result<(&'a Value, bool), Refusal> {
+        match (self.get(name), self.get(not_name)) {
+            (Some(value), None) => Ok((value, false)),
+            (None, Some(value)) => Ok((value, true)),
+            (None, None) => Err(self.missing(name)),
+            (Some(_), Some(second)) => Err(refusal(
+                second.at,
+                "Invalid policy syntax",
+                format!("a statement has {name} or {not_name}, not both; make two statements"),
+            )),
+        }
+    }
+
+    fn effect(&self) -> Result<Effect, Refusal> {
+        let value = self.get("Effect").ok_or_else(|| self.missing("Effect"))?;
+        match &value.content {
+            Content::Text(text) if text == "Allow" => Ok(Effect::Allow),
+            Content::Text(text) if text == "Deny" => Ok(Effect::Deny),
+            Content::Text(text) => Err(refusal(
+                value.at,
+                format!("Invalid effect: {text}"),
+                "write \"Allow\" or \"Deny\"",
+            )),
+            _ => Err(refusal(
+                value.at,
+                "Invalid effect",
+                "write \"Allow\" or \"Deny\"",
+            )),
+        }
+    }
+
+    fn sid(&self) -> Result<Option<String>, Refusal> {
+        match self.get("Sid").map(|value| (value.at, &value.content)) {
+            None => Ok(None),
+            Some((_, Content::Text(text))) => Ok(Some(text.clone())),
+            Some((at, _)) => Err(refusal(
+                at,
+                "Invalid policy syntax",
+                "write Sid as a string",
+            )),
+        }
+    }
+
+    fn principals(
+        &self,
+        kind: Kind<'_>,
+        effect: Effect,
+        syntax: Syntax,
+    ) -> Result<Option<Principals>, Refusal> {
+        if kind == Kind::User {
+            // MinIO ignores the element, so its users' policies often have `"Principal": "*"`.
+            if syntax == Syntax::Minio
+                && self.get("NotPrincipal").is_none()
+                && let Some(value) = self.get("Principal")
+                && Principals::these(value)?.include_everybody()
+            {
+                return Ok(None);
+            }
+            return match self.get("Principal").or(self.get("NotPrincipal")) {
+                None => Ok(None),
+                Some(value) => Err(refusal(
+                    value.at,
+                    "Policy document should not specify a principal",
+                    "remove it: a user policy applies to the users it is attached to",
+                )),
+            };
+        }
+        let principals = match self.either("Principal", "NotPrincipal")? {
+            (value, false) => Principals::these(value)?,
+            (value, true) if effect == Effect::Allow => {
+                return Err(refusal(
+                    value.at,
+                    "Allow with NotPrincipal is not allowed",
+                    "it would open the bucket to everyone else, including anonymous users; list the allowed users with Principal",
+                ));
+            }
+            (value, true) => Principals::all_but(value)?,
+        };
+        Ok(Some(principals))
+    }
+}
+
+pub(super) fn unknown_field(at: usize, name: &str, known: &[&'static str]) -> Refusal {
+    let advice = match nearest(name, known.iter().copied()) {
+        Some(near) => format!("did you mean {near}?"),
+        None => format!("expected one of {}", known.join(", ")),
+    };
+    refusal(at, format!("Unknown field {}", quoted(name)), advice)
+}

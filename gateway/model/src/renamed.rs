@@ -1,0 +1,22 @@
+//! Public items of released versions that this crate no longer uses. They keep programs written
+//! against those versions compiling.
+
+use crate::auth::member::Member;
+use crate::auth::policy::Policy;
+use crate::auth::session::Session;
+
+impl Member {
+    #[deprecated(note = "use `Principal::asks_object_tags`")]
+    pub fn asks_object_tags(&self) -> bool {
+        let attached = self.policies.iter().map(|attached| &attached.policy);
+        let mut all = attached.chain(&self.narrowed_by);
+        all.any(|policy| policy.asks_object_tags())
+    }
+}
+
+impl Session {
+    #[deprecated(note = "use `Principal::asks_object_tags`")]
+    pub fn asks_object_tags(&self) -> bool {
+        self.policies.iter().any(Policy::asks_object_tags)
+    }
+}

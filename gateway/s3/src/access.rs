@@ -1,0 +1,81 @@
+//! Hooks that s3s calls after it has identified the operation and before it reads the body.
+//!
+//! Always true: s3s has no keys, so it rejects any request that still has a signature. A request
+//! without a `Call` bypassed `front` and is also rejected.
+
+use std::sync::Arc;
+
+use http::Method;
+use minikv_model::auth::principal::Role;
+use minikv_service::ops::{self, OpContext, OpError};
+use minikv_service::tenancy::bucket::BucketRef;
+use s3s::access::{S3Access, S3AccessContext};
+use s3s::auth::{S3Auth, SecretKey};
+use s3s::path::S3Path;
+use s3s::{S3Result, s3_error};
+
+use super::call::Call;
+use super::error::WireError;
+use super::lock;
+use super::route;
+
+/// `front` has verified and removed the signature.
+pub struct NoKeys;
+
+#[async_trait::async_trait]
+impl S3Auth for NoKeys {
+    async fn get_secret_key(&self, _: &str) -> S3Result<SecretKey> {
+        Err(s3_error!(InvalidAccessKeyId))
+    }
+}
+
+/// Allows the operations in the route table.
+pub struct Routes {
+    pub ctx: OpContext,
+}
+
+impl Routes {
+    /// Authorizes an anonymous request before its body is parsed.
+    async fn check_unsigned(&self, cx: &S3AccessContext<'_>, call: &Call) -> Result<(), WireError> {
+        let brings_document = matches!(*cx.method(), Method::PUT | Method::POST);
+        if call.caller.role != Role::Nobody || !brings_document {
+            return Ok(());
+        }
+        let (bucket, key) = match cx.s3_path() {
+            S3Path::Root => return Err(OpError::Denied.into()),
+            S3Path::Bucket { bucket } => (bucket, None),
+            S3Path::Object { bucket, key } => (bucket, Some(&**key)),
+        };
+        let bucket = BucketRef::named(&**bucket);
+        // Its keys are in the body, so they cannot be checked yet.
+        if call.operation() == "DeleteObjects" {
+            return Ok(());
+        }
+        // Use a separate caller, so that buckets found here are not recorded as the call's
+        // (`auth::logged`).
+        let caller = call.caller.again();
+        Ok(ops::check(&self.ctx, &caller, call.action()?, &bucket, key).await?)
+    }
+}
+
+#[async_trait::async_trait]
+impl S3Access for Routes {
+    async fn check(&self, cx: &mut S3AccessContext<'_>) -> S3Result<()> {
+        let Some(call) = cx.extensions_mut().get::<Arc<Call>>().cloned() else {
+            return Err(s3_error!(AccessDenied));
+        };
+        let allowed = match take_route(&call, cx.s3_op().name()) {
+            Ok(()) => self.check_unsigned(cx, &call).await,
+            refused => refused,
+        };
+        allowed.map_err(|error| call.fail(error))
+    }
+}
+
+/// Assigns the operation to a call. Fails if the call has parameters or headers that belong to
+/// another operation.
+pub fn take_route(call: &Call, operation: &str) -> Result<(), WireError> {
+    let route = route::admit(operation, &call.query)?;
+    call.set_route(route);
+    lock::check_place(route.name, &call.headers)
+}

@@ -1,0 +1,150 @@
+//! Per-request state: the results of `front`, and the parts of the response that s3s's types cannot
+//! express.
+//!
+//! s3s passes it along as an extension.
+//!
+//! Always true: the body is taken only once; an error set here becomes the response, regardless of
+//! what s3s returns.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+use http::StatusCode;
+use minikv_model::auth::action::Action;
+use minikv_model::auth::caller::{Caller, RequestFacts};
+use minikv_service::ops::OpError;
+use minikv_service::store::payload::Payload;
+use parking_lot::Mutex;
+use s3s::{S3Error, S3Request, s3_error};
+
+use super::audited::Deletion;
+use super::error::WireError;
+use super::header_rules;
+use super::reply_body::ReplyBody;
+use super::route::Route;
+use super::xml::Document;
+
+/// Dereferences to the headers and query of the caller's request.
+pub struct Call {
+    pub caller: Caller,
+    /// `http` or `https`, for URLs in responses.
+    pub scheme: &'static str,
+    /// For CompleteMultipartUpload: the bucket is in the host name, so the path is the key.
+    pub bucket_in_host: bool,
+    /// The XML body, for elements that s3s's types do not have.
+    pub document: Bytes,
+    payload: Mutex<Option<Payload>>,
+    outcome: Mutex<Outcome>,
+    route: OnceLock<Route>,
+}
+
+/// Parts of a response that s3s's types cannot express. They override those from s3s.
+#[derive(Default)]
+pub struct Outcome {
+    pub error: Option<WireError>,
+    pub body: Option<ReplyBody>,
+    pub status: Option<StatusCode>,
+    /// The body is XML.
+    pub is_xml: bool,
+    /// The per-key results of DeleteObjects.
+    pub deleted: Vec<Deletion>,
+}
+
+impl Call {
+    pub fn new(caller: Caller, scheme: &'static str, payload: Option<Payload>) -> Call {
+        Call {
+            caller,
+            scheme,
+            bucket_in_host: false,
+            document: Bytes::new(),
+            payload: Mutex::new(payload),
+            outcome: Mutex::default(),
+            route: OnceLock::new(),
+        }
+    }
+
+    pub fn with_document(self, document: Bytes) -> Call {
+        Call { document, ..self }
+    }
+
+    /// Extracts the call from an s3s request.
+    pub fn of<T>(request: &S3Request<T>) -> Result<Arc<Call>, S3Error> {
+        request
+            .extensions
+            .get::<Arc<Call>>()
+            .cloned()
+            .ok_or_else(|| s3_error!(InternalError))
+    }
+
+    /// Takes the body of the object.
+    pub fn take_payload(&self) -> Payload {
+        let payload = self.payload.lock().take();
+        payload.unwrap_or_else(|| Payload::from_pieces([]))
+    }
+
+    /// Sets the error to respond with. The returned error only ends the operation.
+    pub fn fail(&self, error: impl Into<WireError>) -> S3Error {
+        self.outcome.lock().error = Some(error.into());
+        s3_error!(InternalError)
+    }
+
+    pub fn answer(&self, status: StatusCode, body: ReplyBody) {
+        let mut outcome = self.outcome.lock();
+        (outcome.status, outcome.body) = (Some(status), Some(body));
+    }
+
+    /// Responds with this document instead of the one that s3s would write.
+    pub fn answer_with(&self, document: Document) {
+        self.answer(StatusCode::OK, ReplyBody::from(document.finish()));
+        self.outcome.lock().is_xml = true;
+    }
+
+    /// For the audit trail.
+    pub fn has_deleted(&self, deleted: Vec<Deletion>) {
+        self.outcome.lock().deleted = deleted;
+    }
+
+    pub fn take_outcome(&self) -> Outcome {
+        std::mem::take(&mut self.outcome.lock())
+    }
+
+    pub fn set_route(&self, route: Route) {
+        let _ = self.route.set(route);
+    }
+
+    /// Name of the operation, or `Unknown`.
+    pub fn operation(&self) -> &'static str {
+        self.route.get().map_or("Unknown", |route| route.name)
+    }
+
+    /// The operation's action. `access` sets it before any operation runs.
+    pub fn action(&self) -> Result<Action, WireError> {
+        let route = self.route.get();
+        route
+            .map(|route| route.action)
+            .ok_or_else(|| OpError::Denied.into())
+    }
+
+    pub fn header(&self, name: &str) -> Option<&str> {
+        header_rules::find(&self.headers, name)
+            .and_then(|value| std::str::from_utf8(value.as_bytes()).ok())
+            .map(str::trim)
+    }
+
+    pub fn parameter(&self, name: &str) -> Option<&str> {
+        self.query
+            .iter()
+            .find(|(n, _)| n == name)
+            .map(|(_, value)| value.as_str())
+    }
+}
+
+impl Deref for Call {
+    type Target = RequestFacts;
+
+    fn deref(&self) -> &RequestFacts {
+        self.caller.request()
+    }
+}

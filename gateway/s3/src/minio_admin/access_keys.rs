@@ -1,0 +1,265 @@
+//! `mc admin accesskey` and `mc admin user svcacct`, which are the same calls.
+
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use minikv_model::auth::policy::Dialect;
+use minikv_model::object::dates;
+use minikv_service::tenancy::identity::list::KeyLine;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::port::{Admin, Path, Refusal};
+use super::{Answer, Asked, read, users};
+
+const NO_SUCH_KEY: &str = "XMinioAdminNoSuchAccessKey";
+
+/// The expiration listed for a key that never expires. Some versions of mc crash without one.
+const NEVER: &str = "1970-01-01T00:00:00Z";
+
+/// MinIO's access key fields, for both creation and updates.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Wanted {
+    target_user: String,
+    access_key: String,
+    #[serde(alias = "newSecretKey")]
+    secret_key: String,
+    #[serde(alias = "newPolicy")]
+    policy: Option<Value>,
+    #[serde(alias = "newExpiration")]
+    expiration: Option<String>,
+    new_status: String,
+    #[serde(alias = "newName")]
+    name: String,
+    #[serde(alias = "newDescription", alias = "comment")]
+    description: String,
+}
+
+impl Wanted {
+    /// The fields that `/admin/v1/` accepts.
+    fn fields(&self, now: u64) -> Result<Map<String, Value>, Refusal> {
+        if !self.name.is_empty() || !self.description.is_empty() {
+            return Err(Refusal::not_implemented(
+                "minikv does not store a name or description for an access key: omit --name and --description. Use a descriptive key instead: --access-key backup-laptop",
+            ));
+        }
+        let mut fields = Map::new();
+        if !self.secret_key.is_empty() {
+            fields.insert("secret_key".to_owned(), json!(self.secret_key));
+        }
+        if let Some(policy) = &self.policy {
+            fields.insert("policy".to_owned(), json!(policy.to_string()));
+        }
+        if let Some(expires) = &self.expiration {
+            let at = dates::parse_rfc3339(expires).map(|ms| ms / 1_000);
+            let seconds = at
+                .and_then(|at| at.checked_sub(now))
+                .filter(|left| *left > 0);
+            let seconds = seconds.ok_or_else(|| {
+                Refusal::invalid(format!(
+                    "the expiration time {expires} is not a valid time in the future"
+                ))
+            })?;
+            fields.insert("expires_seconds".to_owned(), json!(seconds));
+        }
+        Ok(fields)
+    }
+}
+
+async fn all(admin: &Admin) -> Result<Vec<KeyLine>, Refusal> {
+    admin
+        .list(&admin.path(&["access-keys"]), "access_keys")
+        .await
+}
+
+async fn find(admin: &Admin, access_key: &str) -> Result<KeyLine, Refusal> {
+    let mut keys = all(admin).await?.into_iter();
+    keys.find(|key| key.access_key == access_key)
+        .ok_or_else(|| {
+            let words = format!(
+                "there is no access key {access_key}; list access keys with mc admin accesskey ls"
+            );
+            Refusal::new(StatusCode::NOT_FOUND, NO_SUCH_KEY, words)
+        })
+}
+
+/// Creates a key with this secret.
+pub async fn make(
+    admin: &Admin,
+    user: &str,
+    access_key: &str,
+    secret: &str,
+) -> Result<(), Refusal> {
+    let key = json!({ "user": user, "tenant": admin.tenant, "access_key": access_key, "secret_key": secret });
+    let path = Path::of(&["access-keys"]);
+    admin.change(Method::POST, &path, &key).await.map(drop)
+}
+
+/// Sets the secret of the key that has the same name as its user, creating the key if needed.
+pub async fn set_secret(admin: &Admin, user: &str, secret: &str) -> Result<(), Refusal> {
+    let keys = all(admin).await?;
+    // If another user has a key with this name, it is left alone and `make` fails.
+    let is_own = |key: &KeyLine| key.access_key == user && key.user == user;
+    if !keys.iter().any(is_own) {
+        return make(admin, user, user, secret).await;
+    }
+    let path = Path::of(&["access-keys", user, "edit"]);
+    let secret = json!({ "secret_key": secret });
+    admin.change(Method::POST, &path, &secret).await.map(drop)
+}
+
+/// `dialect` is the dialect of the key's policy.
+pub async fn add(admin: &Admin, text: &[u8], dialect: Dialect) -> Result<Answer, Refusal> {
+    let new: Wanted = read(text)?;
+    let mut fields = new.fields(admin.now)?;
+    if fields.contains_key("policy") {
+        fields.insert("policy_dialect".to_owned(), json!(dialect));
+    }
+    if !new.access_key.is_empty() {
+        fields.insert("access_key".to_owned(), json!(new.access_key));
+    }
+    if !new.target_user.is_empty() {
+        fields.insert("user".to_owned(), json!(new.target_user));
+        fields.insert("tenant".to_owned(), json!(admin.tenant));
+    } else if admin.key.principal().member.is_none() {
+        return Err(Refusal::invalid(
+            "only users can have additional access keys: specify one, as in mc admin accesskey create ALIAS USER",
+        ));
+    }
+    let path = Path::of(&["access-keys"]);
+    let made = admin
+        .change(Method::POST, &path, &Value::Object(fields))
+        .await;
+    let made = made.map_err(|refusal| refusal.missing(users::NO_SUCH_USER))?;
+    let access_key = made["access_key"].as_str().unwrap_or_default();
+    let mut credentials = json!({ "accessKey": access_key, "secretKey": made["secret_key"] });
+    // It may expire earlier than requested, together with the key that created it.
+    if let Some(expires) = find(admin, access_key).await?.expires {
+        credentials["expiration"] = json!(expires);
+    }
+    Ok(Answer::Sealed(json!({ "credentials": credentials })))
+}
+
+/// `dialect` applies to the key's first policy. A replacement keeps the existing dialect.
+pub async fn edit(
+    admin: &Admin,
+    access_key: &str,
+    text: &[u8],
+    dialect: Dialect,
+) -> Result<Answer, Refusal> {
+    let change: Wanted = read(text)?;
+    let mut fields = change.fields(admin.now)?;
+    if fields.contains_key("policy") && find(admin, access_key).await?.policy.is_none() {
+        fields.insert("policy_dialect".to_owned(), json!(dialect));
+    }
+    let status = match &*change.new_status {
+        "" => None,
+        "on" | "enabled" => Some("enable"),
+        "off" | "disabled" => Some("disable"),
+        other => {
+            let words = format!("the status of an access key must be on or off, not `{other}`");
+            return Err(Refusal::invalid(words));
+        }
+    };
+    let missing = |refusal: Refusal| refusal.missing(NO_SUCH_KEY);
+    if !fields.is_empty() {
+        let path = Path::of(&["access-keys", access_key, "edit"]);
+        let done = admin
+            .change(Method::POST, &path, &Value::Object(fields))
+            .await;
+        done.map_err(missing)?;
+    }
+    if let Some(status) = status {
+        let path = Path::of(&["access-keys", access_key, status]);
+        let done = admin.ask(Method::POST, &path, Bytes::new()).await;
+        done.map_err(missing)?;
+    }
+    Ok(Answer::Nothing(StatusCode::NO_CONTENT))
+}
+
+pub async fn remove(admin: &Admin, access_key: &str) -> Result<Answer, Refusal> {
+    let path = Path::of(&["access-keys", access_key]);
+    let done = admin.ask(Method::DELETE, &path, Bytes::new()).await;
+    done.map_err(|refusal| refusal.missing(NO_SUCH_KEY))?;
+    Ok(Answer::Nothing(StatusCode::NO_CONTENT))
+}
+
+fn described(key: &KeyLine) -> Value {
+    json!({
+        "accessKey": key.access_key,
+        "parentUser": key.user,
+        "accountStatus": if key.enabled { "on" } else { "off" },
+        "impliedPolicy": key.policy.is_none(),
+        "expiration": key.expires.as_deref().unwrap_or(NEVER),
+    })
+}
+
+pub async fn info(admin: &Admin, access_key: &str) -> Result<Answer, Refusal> {
+    let key = find(admin, access_key).await?;
+    let mut described = described(&key);
+    described["expiration"] = json!(key.expires);
+    described["policy"] = json!(key.policy.unwrap_or_default());
+    // Clients released since 2025 also expect these.
+    described["userType"] = json!("Service Account");
+    described["userProvider"] = json!("builtin");
+    Ok(Answer::Sealed(described))
+}
+
+/// The caller, if it has keys that can be listed.
+fn caller(admin: &Admin) -> Option<&str> {
+    let member = admin.key.principal().member.as_ref();
+    member.map(|member| &*member.user)
+}
+
+/// Lists the keys of one user, by default the caller.
+pub async fn list(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
+    let user = match asked.get("user") {
+        "" => caller(admin),
+        user => Some(user),
+    };
+    let keys = all(admin).await?;
+    let keys = keys.iter().filter(|key| Some(&*key.user) == user);
+    let keys: Vec<Value> = keys.map(described).collect();
+    Ok(Answer::Sealed(json!({ "accounts": keys })))
+}
+
+/// Lists the keys of the specified users, of all users, or of the caller.
+pub async fn list_by_user(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
+    let known = users::all(admin).await?;
+    let known = known.iter().map(|user| &*user.name);
+    let named = asked.all("users");
+    let wanted: Vec<&str> = if asked.get("all") == "true" {
+        known.collect()
+    } else if named.is_empty() {
+        caller(admin).into_iter().collect()
+    } else {
+        let known: Vec<&str> = known.collect();
+        if let Some(unknown) = named.iter().find(|name| !known.contains(name)) {
+            let words = format!("there is no user {unknown}; list users with mc admin user ls");
+            return Err(Refusal::new(
+                StatusCode::NOT_FOUND,
+                users::NO_SUCH_USER,
+                words,
+            ));
+        }
+        named
+    };
+    // Temporary keys are not in the directory.
+    let with_keys = !["users-only", "sts-only"].contains(&asked.get("listType"));
+    let keys = if with_keys {
+        all(admin).await?
+    } else {
+        Vec::new()
+    };
+    let of = |user: &str| {
+        let keys = keys.iter().filter(|key| key.user == user);
+        let keys: Vec<Value> = keys.map(described).collect();
+        (
+            user.to_owned(),
+            json!({ "serviceAccounts": keys, "stsKeys": [] }),
+        )
+    };
+    Ok(Answer::Sealed(Value::Object(
+        wanted.into_iter().map(of).collect(),
+    )))
+}

@@ -1,0 +1,345 @@
+//! `mc admin` and `mc quota`: the subset of MinIO's admin API that minikv supports.
+//!
+//! ```text
+//!   PUT /minio/admin/v3/add-user?accessKey=alice      signed for S3, the body encrypted with the caller's secret
+//!     -> POST /admin/v1/users {"name": "alice"}       on the HTTP port of this server, signed as the caller
+//!     <- the response that MinIO would send, encrypted where MinIO encrypts it
+//! ```
+//! Always true:
+//! * a call only makes requests to `/admin/v1/`, so it grants no additional permissions and
+//!   produces the same audit trail;
+//! * only clients on this machine are accepted, unless `minio-admin` is set;
+//! * any other call is rejected with an error that names the minikv equivalent.
+
+mod access_keys;
+mod info;
+mod policies;
+mod port;
+mod quota;
+pub mod sealed;
+mod signed;
+mod unsupported;
+mod users;
+
+use bytes::Bytes;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, USER_AGENT};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use minikv_service::ops::OpContext;
+use minikv_service::tenancy::identity::rights::Rights;
+pub use port::AdminPort;
+use port::{Admin, Refusal};
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+use signed::{decrypted, encrypted, verified};
+
+use super::error::stamp;
+use super::host::Hosts;
+use super::reply_body::ReplyBody;
+use super::request_body::Leftover;
+use super::request_id::RequestId;
+
+#[derive(Clone, Copy)]
+enum Call {
+    AddUser,
+    AssociatePolicies { attach: bool },
+    EditKey,
+    GetQuota,
+    Info,
+    KeyInfo,
+    KeysByUser,
+    KeysOfUser,
+    ListPolicies,
+    ListUsers,
+    NewKey,
+    PolicyEntities,
+    PolicyInfo,
+    PutPolicy,
+    RemoveKey,
+    RemovePolicy,
+    RemoveUser,
+    SetPolicies,
+    SetQuota,
+    SetUserStatus,
+    UserInfo,
+}
+
+fn find(method: &Method, name: &str) -> Option<Call> {
+    Some(match (method.as_str(), name) {
+        ("GET", "info") => Call::Info,
+        ("PUT", "add-user") => Call::AddUser,
+        ("DELETE", "remove-user") => Call::RemoveUser,
+        ("GET", "list-users") => Call::ListUsers,
+        ("GET", "user-info") => Call::UserInfo,
+        ("PUT", "set-user-status") => Call::SetUserStatus,
+        ("PUT", "add-canned-policy") => Call::PutPolicy,
+        ("GET", "info-canned-policy") => Call::PolicyInfo,
+        ("GET", "list-canned-policies") => Call::ListPolicies,
+        ("DELETE", "remove-canned-policy") => Call::RemovePolicy,
+        ("PUT", "set-user-or-group-policy") => Call::SetPolicies,
+        ("POST", "idp/builtin/policy/attach") => Call::AssociatePolicies { attach: true },
+        ("POST", "idp/builtin/policy/detach") => Call::AssociatePolicies { attach: false },
+        ("GET", "idp/builtin/policy-entities") => Call::PolicyEntities,
+        ("PUT", "add-service-account") => Call::NewKey,
+        ("POST", "update-service-account") => Call::EditKey,
+        ("GET", "info-service-account" | "info-access-key" | "temporary-account-info") => {
+            Call::KeyInfo
+        }
+        ("GET", "list-service-accounts") => Call::KeysOfUser,
+        ("GET", "list-access-keys-bulk") => Call::KeysByUser,
+        ("DELETE", "delete-service-account") => Call::RemoveKey,
+        ("PUT", "set-bucket-quota") => Call::SetQuota,
+        ("GET", "get-bucket-quota") => Call::GetQuota,
+        _ => return None,
+    })
+}
+
+/// The response to a successful call.
+enum Answer {
+    Nothing(StatusCode),
+    Json(String),
+    /// Encrypted with the caller's secret.
+    Sealed(Value),
+}
+
+/// The query of a request, decoded.
+struct Asked(Vec<(String, String)>);
+
+impl Asked {
+    fn all(&self, name: &str) -> Vec<&str> {
+        let named = self.0.iter().filter(|(other, _)| other == name);
+        let values = named.map(|(_, value)| value.as_str());
+        values.filter(|value| !value.is_empty()).collect()
+    }
+
+    /// Empty if it is missing.
+    fn get(&self, name: &str) -> &str {
+        self.all(name).first().copied().unwrap_or_default()
+    }
+
+    fn need(&self, name: &str) -> Result<&str, Refusal> {
+        match self.get(name) {
+            "" => Err(Refusal::invalid(format!(
+                "the query parameter {name} is missing"
+            ))),
+            value => Ok(value),
+        }
+    }
+}
+
+/// A field that is `null` counts as absent, as in Go. The parser's error could quote a secret, so it is not passed on.
+fn read<T: DeserializeOwned>(text: &[u8]) -> Result<T, Refusal> {
+    let invalid = |why: &str| {
+        Refusal::invalid(format!(
+            "the body is not the JSON that MinIO's client sends: {why}"
+        ))
+    };
+    let fields: Option<Map<String, Value>> = serde_json::from_slice(text).map_err(|error| {
+        invalid(&format!(
+            "error at line {}, column {}",
+            error.line(),
+            error.column()
+        ))
+    })?;
+    let mut fields = fields.unwrap_or_default();
+    fields.retain(|_, value| !value.is_null());
+    serde_json::from_value(Value::Object(fields)).map_err(|_| invalid("a field has the wrong type"))
+}
+
+/// Marks a response that the HTTP port has already recorded in the audit trail.
+#[derive(Clone, Copy, Debug)]
+pub struct Recorded;
+
+/// Returns the name of the admin call, without the API version. No bucket can be named `minio`, but
+/// a virtual-hosted bucket may have a key with this path.
+pub fn call<'a>(parts: &'a Parts, hosts: &Hosts) -> Option<&'a str> {
+    let path = parts.uri.path();
+    let rest = ["/minio/admin", "/minio/kms"]
+        .iter()
+        .find_map(|api| path.strip_prefix(api))
+        .filter(|rest| rest.is_empty() || rest.starts_with('/'))?;
+    let host = parts.headers.get(HOST);
+    let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
+    if hosts.bucket(host).is_some() {
+        return None;
+    }
+    if path.starts_with("/minio/kms") {
+        return Some("kms");
+    }
+    let (_version, call) = rest
+        .trim_start_matches('/')
+        .split_once('/')
+        .unwrap_or_default();
+    Some(call)
+}
+
+pub async fn answer(
+    parts: &Parts,
+    name: &str,
+    leftover: &Leftover,
+    ctx: &OpContext,
+    id: RequestId,
+) -> Response<ReplyBody> {
+    let done = match find(&parts.method, name) {
+        None => Err(unsupported::refusal(name)),
+        Some(call) => done(call, name, parts, leftover, ctx).await,
+    };
+    let mut response = Response::new(ReplyBody::empty());
+    let (status, kind, body) = match done {
+        Ok((status, kind, body)) => (status, kind, body),
+        Err(refusal) => {
+            if refusal.is_recorded {
+                response.extensions_mut().insert(Recorded);
+            }
+            let status = refusal.status;
+            (status, "application/json", refused(refusal, parts, id))
+        }
+    };
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    stamp(headers, id);
+    if !body.is_empty() {
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    }
+    headers.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
+    if parts.method != Method::HEAD {
+        *response.body_mut() = ReplyBody::from(Bytes::from(body));
+    }
+    response
+}
+
+/// Formats an error as JSON, which all versions of MinIO's tools can read.
+fn refused(refusal: Refusal, parts: &Parts, id: RequestId) -> Vec<u8> {
+    let body = json!({
+        "Code": refusal.code,
+        "Message": refusal.message,
+        "Resource": parts.uri.path(),
+        "RequestId": id.to_string(),
+        "HostId": id.host_id(),
+    });
+    body.to_string().into()
+}
+
+/// Returns the status, content type and body of the response.
+async fn done(
+    call: Call,
+    name: &str,
+    parts: &Parts,
+    leftover: &Leftover,
+    ctx: &OpContext,
+) -> Result<(StatusCode, &'static str, Vec<u8>), Refusal> {
+    let port = parts.extensions.get::<AdminPort>();
+    let port = port.filter(|port| port.is_open).ok_or_else(|| {
+        let instead = unsupported::instead_of(name);
+        Refusal::new(
+            StatusCode::FORBIDDEN,
+            "AccessDenied",
+            format!(
+                "MinIO's admin API accepts only direct connections from the server's own machine, not through a proxy. Start the server with minio-admin = true to open it to others. Instead: {instead}"
+            ),
+        )
+    })?;
+    let (key, asked, body) = verified(parts, leftover, ctx).await?;
+    let who = Rights {
+        who: key.principal(),
+        all_tenants: false,
+    };
+    let tenants = ctx.identities().tenants(who).await;
+    let own = tenants.map_err(unavailable)?;
+    let own = own.into_iter().next().map(|tenant| tenant.name);
+    let mut headers = HeaderMap::new();
+    headers.insert(HOST, HeaderValue::from_static("localhost"));
+    if let Some(agent) = parts
+        .headers
+        .get(USER_AGENT)
+        .filter(|agent| agent.to_str().is_ok())
+    {
+        headers.insert(USER_AGENT, agent.clone());
+    }
+    let admin = Admin {
+        port: port.clone(),
+        key: key.clone(),
+        headers,
+        now: ctx.now(),
+        tenant: own.ok_or_else(|| unavailable("the caller's tenant no longer exists"))?,
+    };
+    Ok(match run(call, &admin, &asked, body, parts, ctx).await? {
+        Answer::Nothing(status) => (status, "", Vec::new()),
+        Answer::Json(text) => (StatusCode::OK, "application/json", text.into()),
+        Answer::Sealed(value) => {
+            let sealed = encrypted(&key, value.to_string().as_bytes()).await;
+            (StatusCode::OK, "application/octet-stream", sealed)
+        }
+    })
+}
+
+fn unavailable(cause: impl ToString) -> Refusal {
+    Refusal::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "ServiceUnavailable",
+        cause.to_string(),
+    )
+}
+
+async fn run(
+    call: Call,
+    admin: &Admin,
+    asked: &Asked,
+    body: Bytes,
+    parts: &Parts,
+    ctx: &OpContext,
+) -> Result<Answer, Refusal> {
+    // Decrypting a body takes 64 MiB and significant CPU time, so reject unauthorized callers
+    // first.
+    let opened = async |what: &str| {
+        let path = admin.path(&[what]);
+        admin.ask(Method::GET, &path, Bytes::new()).await?;
+        decrypted(&admin.key, body.clone()).await
+    };
+    let dialect = async || match admin.port.dialect {
+        Some(dialect) => Ok(dialect),
+        None => ctx
+            .identities()
+            .dialect_of_minio_api()
+            .await
+            .map_err(unavailable),
+    };
+    match call {
+        Call::Info => {
+            let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
+            info::info(admin, host.unwrap_or_default(), ctx.region()).await
+        }
+        Call::AddUser => users::add(admin, asked.need("accessKey")?, &opened("users").await?).await,
+        Call::RemoveUser => users::remove(admin, asked.need("accessKey")?).await,
+        Call::ListUsers => users::list(admin).await,
+        Call::UserInfo => users::info(admin, asked.need("accessKey")?).await,
+        Call::SetUserStatus => {
+            users::set_status(admin, asked.need("accessKey")?, asked.need("status")?).await
+        }
+        Call::PutPolicy => policies::put(admin, asked.need("name")?, body, dialect().await?).await,
+        Call::PolicyInfo => policies::info(admin, asked).await,
+        Call::ListPolicies => policies::list(admin).await,
+        Call::RemovePolicy => policies::remove(admin, asked.need("name")?).await,
+        Call::SetPolicies => policies::set(admin, asked).await,
+        Call::AssociatePolicies { attach } => {
+            policies::associate(admin, &opened("policies").await?, attach).await
+        }
+        Call::PolicyEntities => policies::entities(admin, asked).await,
+        Call::NewKey => access_keys::add(admin, &opened("users").await?, dialect().await?).await,
+        Call::EditKey => {
+            access_keys::edit(
+                admin,
+                asked.need("accessKey")?,
+                &opened("users").await?,
+                dialect().await?,
+            )
+            .await
+        }
+        Call::KeyInfo => access_keys::info(admin, asked.need("accessKey")?).await,
+        Call::KeysOfUser => access_keys::list(admin, asked).await,
+        Call::KeysByUser => access_keys::list_by_user(admin, asked).await,
+        Call::RemoveKey => access_keys::remove(admin, asked.need("accessKey")?).await,
+        Call::SetQuota => quota::set(admin, asked.need("bucket")?, &body).await,
+        Call::GetQuota => quota::get(admin, asked.need("bucket")?).await,
+    }
+}

@@ -1,0 +1,213 @@
+//! `mc admin policy`.
+//!
+//! As with `minikv policy put`, a policy created by mc applies to all tenants if its creator may
+//! manage all tenants.
+
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use minikv_model::auth::policy::Dialect;
+use minikv_model::object::dates;
+use minikv_service::tenancy::identity::list::{PolicyDocument, PolicyLine};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::port::{Admin, Path, Refusal};
+use super::{Answer, Asked, read, users};
+
+const NO_SUCH_POLICY: &str = "XMinioAdminNoSuchPolicy";
+
+/// MinIO's tools treat this code as success.
+const NOTHING_TO_DO: &str = "XMinioAdminPolicyChangeAlreadyApplied";
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Association {
+    policies: Vec<String>,
+    user: String,
+    group: String,
+}
+
+fn no_groups() -> Refusal {
+    Refusal::not_implemented(
+        "minikv has no groups: attach the policy to each user, as in mc admin policy attach ALIAS POLICY --user USER",
+    )
+}
+
+/// The policies available to users of the caller's tenant.
+async fn all(admin: &Admin) -> Result<Vec<PolicyLine>, Refusal> {
+    admin.list(&admin.path(&["policies"]), "policies").await
+}
+
+/// The path of a policy: in the tenant if it is defined there, otherwise the default location for
+/// new policies.
+fn place(admin: &Admin, all: &[PolicyLine], name: &str) -> Path {
+    let path = Path::of(&["policies", name]);
+    let is_of_tenant = |policy: &PolicyLine| policy.name == name && policy.tenant.is_some();
+    if all.iter().any(is_of_tenant) {
+        path.and("tenant", &admin.tenant)
+    } else {
+        path
+    }
+}
+
+async fn text(admin: &Admin, name: &str) -> Result<String, Refusal> {
+    let path = admin.path(&["policies", name]);
+    let found = admin.ask(Method::GET, &path, Bytes::new()).await;
+    let found = found.map_err(|refusal| refusal.missing(NO_SUCH_POLICY))?;
+    let found: Result<PolicyDocument, _> = serde_json::from_value(found);
+    // Without the byte order mark that some editors write.
+    let text = found.map(|found| found.policy.trim_start_matches('\u{feff}').to_owned());
+    text.map_err(|error| {
+        let status = StatusCode::INTERNAL_SERVER_ERROR;
+        Refusal::new(status, "InternalError", error.to_string())
+    })
+}
+
+/// Lists the policy documents, keyed by name.
+pub async fn list(admin: &Admin) -> Result<Answer, Refusal> {
+    let mut listed = String::new();
+    for policy in all(admin).await? {
+        let text = text(admin, &policy.name).await?;
+        listed.push(if listed.is_empty() { '{' } else { ',' });
+        listed.push_str(&format!("{}:{text}", json!(policy.name)));
+    }
+    Ok(Answer::Json(format!("{listed}}}")))
+}
+
+pub async fn info(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
+    let name = asked.need("name")?;
+    let text = text(admin, name).await?;
+    Ok(Answer::Json(match asked.get("v") {
+        "2" => format!("{{\"PolicyName\":{},\"Policy\":{text}}}", json!(name)),
+        _ => text,
+    }))
+}
+
+/// `dialect` applies to a new policy. An existing one keeps its own.
+pub async fn put(
+    admin: &Admin,
+    name: &str,
+    text: Bytes,
+    dialect: Dialect,
+) -> Result<Answer, Refusal> {
+    let all = all(admin).await?;
+    let mut path = place(admin, &all, name);
+    if !all.iter().any(|policy| policy.name == name) {
+        path = path.and("dialect", &dialect.to_string());
+    }
+    admin.ask(Method::PUT, &path, text).await?;
+    Ok(Answer::Nothing(StatusCode::OK))
+}
+
+pub async fn remove(admin: &Admin, name: &str) -> Result<Answer, Refusal> {
+    let path = place(admin, &all(admin).await?, name);
+    let done = admin.ask(Method::DELETE, &path, Bytes::new()).await;
+    done.map_err(|refusal| refusal.missing(NO_SUCH_POLICY))?;
+    Ok(Answer::Nothing(StatusCode::OK))
+}
+
+/// Attaches or detaches policies of an existing user. If one fails, the message lists those that
+/// were already changed.
+async fn change(admin: &Admin, user: &str, policies: &[&str], what: &str) -> Result<(), Refusal> {
+    for (at, policy) in policies.iter().enumerate() {
+        let path = admin.path(&["policies", policy, what]).and("user", user);
+        let done = admin.ask(Method::POST, &path, Bytes::new()).await;
+        done.map_err(|refusal| {
+            let mut refusal = refusal.missing(NO_SUCH_POLICY);
+            if at > 0 {
+                let before = policies[..at].join(", ");
+                refusal
+                    .message
+                    .push_str(&format!(" (already done: {what} {before})"));
+            }
+            refusal
+        })?;
+    }
+    Ok(())
+}
+
+pub async fn associate(admin: &Admin, text: &[u8], attach: bool) -> Result<Answer, Refusal> {
+    let wanted: Association = read(text)?;
+    if !wanted.group.is_empty() {
+        return Err(no_groups());
+    }
+    let has = users::find(admin, &wanted.user).await?.policies;
+    let policies = wanted.policies.iter();
+    let changed = policies.filter(|name| has.contains(name) != attach);
+    let changed: Vec<&str> = changed.map(String::as_str).collect();
+    if changed.is_empty() {
+        let words = format!(
+            "nothing to do: this policy change is already in effect for user {}",
+            wanted.user
+        );
+        return Err(Refusal::new(StatusCode::BAD_REQUEST, NOTHING_TO_DO, words));
+    }
+    let (what, field) = match attach {
+        true => ("attach", "policiesAttached"),
+        false => ("detach", "policiesDetached"),
+    };
+    change(admin, &wanted.user, &changed, what).await?;
+    let now = dates::rfc3339(admin.now * 1_000);
+    Ok(Answer::Sealed(json!({ field: changed, "updatedAt": now })))
+}
+
+/// Gives a user exactly these policies. New ones are attached first, so that no restriction is
+/// missing in between.
+pub async fn replace(admin: &Admin, user: &str, policies: &[&str]) -> Result<(), Refusal> {
+    let has = users::find(admin, user).await?.policies;
+    let has: Vec<&str> = has.iter().map(String::as_str).collect();
+    let new = policies.iter().copied().filter(|name| !has.contains(name));
+    let old = has.iter().copied().filter(|name| !policies.contains(name));
+    change(admin, user, &new.collect::<Vec<_>>(), "attach").await?;
+    change(admin, user, &old.collect::<Vec<_>>(), "detach").await
+}
+
+/// `mc admin policy set`, which clients used until 2023.
+pub async fn set(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
+    if asked.get("isGroup") == "true" {
+        return Err(no_groups());
+    }
+    let names = asked.get("policyName").split(',');
+    let names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
+    replace(admin, asked.need("userOrGroup")?, &names).await?;
+    Ok(Answer::Nothing(StatusCode::OK))
+}
+
+/// Which users have which policies.
+pub async fn entities(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
+    if !asked.all("group").is_empty() {
+        return Err(no_groups());
+    }
+    let (users, policies) = (asked.all("user"), asked.all("policy"));
+    let known = users::all(admin).await?;
+    let of_user = |name: &&str| {
+        let user = known.iter().find(|user| user.name == **name)?;
+        Some(json!({ "user": name, "policies": user.policies }))
+    };
+    let of_policy = |name: &str| {
+        let having = known
+            .iter()
+            .filter(|user| user.policies.iter().any(|has| has == name));
+        let having: Vec<&str> = having.map(|user| &*user.name).collect();
+        (!having.is_empty()).then(|| json!({ "policy": name, "users": having, "groups": [] }))
+    };
+    let all: Vec<String>;
+    let policies = match users.is_empty() && policies.is_empty() {
+        true => {
+            let mut names: Vec<String> = known
+                .iter()
+                .flat_map(|user| user.policies.clone())
+                .collect();
+            names.sort_unstable();
+            names.dedup();
+            all = names;
+            all.iter().map(String::as_str).collect()
+        }
+        false => policies,
+    };
+    Ok(Answer::Sealed(json!({
+        "timestamp": dates::rfc3339(admin.now * 1_000),
+        "userMappings": users.iter().filter_map(of_user).collect::<Vec<Value>>(),
+        "policyMappings": policies.into_iter().filter_map(of_policy).collect::<Vec<Value>>(),
+    })))
+}

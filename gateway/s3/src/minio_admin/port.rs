@@ -1,0 +1,188 @@
+//! Makes requests to this server's `/admin/v1/` on behalf of a caller.
+//!
+//! Always true: each request is signed with the caller's own key, so the HTTP port authorizes and
+//! audits it like a `minikv` command.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use minikv_model::auth::access_key::AccessKey;
+use minikv_model::auth::canonical;
+use minikv_model::auth::policy::Dialect;
+use minikv_model::object::etag::hex;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+use crate::error::WireError;
+
+type Answering = dyn Fn(Request<Bytes>) -> BoxFuture<'static, Response<Bytes>> + Send + Sync;
+
+/// A handle to this server's HTTP port for one client, stored as a request extension.
+#[derive(Clone)]
+pub struct AdminPort {
+    /// Whether this client may use MinIO's admin API at all.
+    pub is_open: bool,
+    /// The dialect of new policies. If `None`, it depends on the age of the store.
+    pub dialect: Option<Dialect>,
+    pub send: Arc<Answering>,
+}
+
+/// Why a call was rejected.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Refusal {
+    pub status: StatusCode,
+    pub code: Cow<'static, str>,
+    pub message: String,
+    /// The HTTP port rejected it, so it is already in the audit trail.
+    pub is_recorded: bool,
+}
+
+impl Refusal {
+    pub fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Refusal {
+        Refusal {
+            status,
+            code: code.into(),
+            message: message.into(),
+            is_recorded: false,
+        }
+    }
+
+    pub fn invalid(message: impl Into<String>) -> Refusal {
+        Refusal::new(StatusCode::BAD_REQUEST, "InvalidArgument", message)
+    }
+
+    pub fn not_implemented(message: impl Into<String>) -> Refusal {
+        Refusal::new(StatusCode::NOT_IMPLEMENTED, "NotImplemented", message)
+    }
+
+    /// Replaces a not-found code with MinIO's, which its tools check for.
+    pub fn missing(self, code: &'static str) -> Refusal {
+        match &*self.code {
+            "NotFound" => Refusal {
+                code: code.into(),
+                ..self
+            },
+            _ => self,
+        }
+    }
+}
+
+impl From<WireError> for Refusal {
+    fn from(error: WireError) -> Refusal {
+        Refusal::new(error.status, error.code, error.message)
+    }
+}
+
+/// Makes admin requests on behalf of a caller.
+pub struct Admin {
+    pub port: AdminPort,
+    pub key: Arc<AccessKey>,
+    /// Added to each request before it is signed.
+    pub headers: HeaderMap,
+    /// In seconds since 1970.
+    pub now: u64,
+    /// The name of the caller's tenant. MinIO has no concept of other tenants.
+    pub tenant: String,
+}
+
+impl Admin {
+    /// Sends a request and returns the JSON response.
+    pub async fn ask(&self, method: Method, path: &Path, body: Bytes) -> Result<Value, Refusal> {
+        let uri = Uri::try_from(&path.0).map_err(|error| Refusal::invalid(error.to_string()))?;
+        let mut headers = self.headers.clone();
+        let hash = hex(&Sha256::digest(&body));
+        let signed = self
+            .key
+            .sign_admin(&method, &uri, &mut headers, &hash, self.now);
+        signed.map_err(|error| Refusal::invalid(error.to_string()))?;
+        let mut request = Request::new(body);
+        *request.method_mut() = method;
+        *request.uri_mut() = uri;
+        *request.headers_mut() = headers;
+        let answer = (self.port.send)(request).await;
+        let value = serde_json::from_slice(answer.body()).unwrap_or(Value::Null);
+        if answer.status().is_success() {
+            return Ok(value);
+        }
+        let text = |name: &str| value["error"][name].as_str().unwrap_or_default().to_owned();
+        Err(Refusal {
+            status: answer.status(),
+            code: text("code").into(),
+            message: text("message"),
+            is_recorded: true,
+        })
+    }
+
+    /// Sends a change with `to` as its JSON body.
+    pub async fn change(&self, method: Method, path: &Path, to: &Value) -> Result<Value, Refusal> {
+        self.ask(method, path, to.to_string().into()).await
+    }
+
+    /// Fetches a list from the response field `field`.
+    pub async fn list<T: DeserializeOwned>(
+        &self,
+        path: &Path,
+        field: &str,
+    ) -> Result<Vec<T>, Refusal> {
+        let mut answer = self.ask(Method::GET, path, Bytes::new()).await?;
+        let listed = serde_json::from_value(answer[field].take());
+        listed.map_err(|error| {
+            let status = StatusCode::INTERNAL_SERVER_ERROR;
+            Refusal::new(status, "InternalError", error.to_string())
+        })
+    }
+
+    /// A path under `/admin/v1/`, scoped to the caller's tenant.
+    pub fn path(&self, names: &[&str]) -> Path {
+        Path::of(names).and("tenant", &self.tenant)
+    }
+}
+
+/// A path of the admin port, with a query.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Path(String);
+
+impl Path {
+    pub fn of(names: &[&str]) -> Path {
+        let mut path = "/admin/v1".to_owned();
+        for name in names {
+            path.push('/');
+            canonical::encode_into(&mut path, name, false);
+        }
+        Path(path)
+    }
+
+    pub fn and(mut self, name: &str, value: &str) -> Path {
+        self.0.push(if self.0.contains('?') { '&' } else { '?' });
+        self.0.push_str(name);
+        self.0.push('=');
+        canonical::encode_into(&mut self.0, value, false);
+        self
+    }
+}
+
+impl fmt::Display for Path {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A name passed to mc must not be able to change the request.
+    #[test]
+    fn names_are_escaped_in_paths_and_queries() {
+        let path = Path::of(&["users", "a/../b?x=1"]).and("tenant", "t&all=1");
+        assert_eq!(
+            path.to_string(),
+            "/admin/v1/users/a%2F..%2Fb%3Fx%3D1?tenant=t%26all%3D1"
+        );
+    }
+}

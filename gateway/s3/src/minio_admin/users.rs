@@ -1,0 +1,127 @@
+//! `mc admin user`. A MinIO user maps to a user with an access key of the same name.
+
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use minikv_model::config::users::is_access_key;
+use minikv_service::tenancy::identity::list::UserLine;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::port::{Admin, Path, Refusal};
+use super::{Answer, access_keys, policies, read};
+
+pub const NO_SUCH_USER: &str = "XMinioAdminNoSuchUser";
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct NewUser {
+    secret_key: String,
+    /// Comma-separated policy names.
+    policy: String,
+    status: String,
+}
+
+pub async fn all(admin: &Admin) -> Result<Vec<UserLine>, Refusal> {
+    admin.list(&admin.path(&["users"]), "users").await
+}
+
+pub async fn find(admin: &Admin, name: &str) -> Result<UserLine, Refusal> {
+    let mut users = all(admin).await?.into_iter();
+    users.find(|user| user.name == name).ok_or_else(|| {
+        let words = format!("there is no user {name}; list users with mc admin user ls");
+        Refusal::new(StatusCode::NOT_FOUND, NO_SUCH_USER, words)
+    })
+}
+
+fn status_of(user: &UserLine) -> &'static str {
+    if user.enabled { "enabled" } else { "disabled" }
+}
+
+fn described(user: &UserLine) -> Value {
+    json!({ "policyName": user.policies.join(","), "status": status_of(user) })
+}
+
+pub async fn list(admin: &Admin) -> Result<Answer, Refusal> {
+    let users = all(admin).await?;
+    let users = users
+        .iter()
+        .map(|user| (user.name.clone(), described(user)));
+    Ok(Answer::Sealed(Value::Object(users.collect())))
+}
+
+pub async fn info(admin: &Admin, name: &str) -> Result<Answer, Refusal> {
+    let user = find(admin, name).await?;
+    Ok(Answer::Json(described(&user).to_string()))
+}
+
+/// Creates a user or, as in MinIO, gives an existing user a new secret.
+pub async fn add(admin: &Admin, name: &str, text: &[u8]) -> Result<Answer, Refusal> {
+    let new: NewUser = read(text)?;
+    if !is_access_key(name) {
+        return Err(Refusal::invalid(format!(
+            "`{name}` is not a valid name for a user and its access key: use 3 to 128 letters, digits or any of `-_.@+`"
+        )));
+    }
+    let names = new.policy.split(',').filter(|name| !name.is_empty());
+    let policies: Vec<&str> = names.collect();
+    let known = all(admin).await?.into_iter().find(|user| user.name == name);
+    let is_enabled = match known {
+        Some(user) => {
+            access_keys::set_secret(admin, name, &new.secret_key).await?;
+            if !policies.is_empty() {
+                policies::replace(admin, name, &policies).await?;
+            }
+            user.enabled
+        }
+        None => {
+            let user = json!({ "name": name, "tenant": admin.tenant, "policies": policies });
+            let users = Path::of(&["users"]);
+            admin.change(Method::POST, &users, &user).await?;
+            if let Err(refusal) = access_keys::make(admin, name, name, &new.secret_key).await {
+                return Err(take_back(admin, name, refusal).await);
+            }
+            true
+        }
+    };
+    match (&*new.status, is_enabled) {
+        ("disabled", true) => set_status(admin, name, "disabled").await,
+        ("enabled", false) => set_status(admin, name, "enabled").await,
+        _ => Ok(Answer::Nothing(StatusCode::OK)),
+    }
+}
+
+/// Deletes a user whose access key could not be created. Returns the original error.
+async fn take_back(admin: &Admin, name: &str, refusal: Refusal) -> Refusal {
+    match remove(admin, name).await {
+        Ok(_) => refusal,
+        Err(error) => Refusal {
+            message: format!(
+                "{}. The user {name} now exists without an access key, because deleting it failed: {}",
+                refusal.message, error.message
+            ),
+            ..refusal
+        },
+    }
+}
+
+pub async fn remove(admin: &Admin, name: &str) -> Result<Answer, Refusal> {
+    let path = admin.path(&["users", name]);
+    let done = admin.ask(Method::DELETE, &path, Bytes::new()).await;
+    done.map_err(|refusal| refusal.missing(NO_SUCH_USER))?;
+    Ok(Answer::Nothing(StatusCode::OK))
+}
+
+pub async fn set_status(admin: &Admin, name: &str, status: &str) -> Result<Answer, Refusal> {
+    let what = match status {
+        "enabled" => "enable",
+        "disabled" => "disable",
+        _ => {
+            let words = format!("the status of a user must be enabled or disabled, not `{status}`");
+            return Err(Refusal::invalid(words));
+        }
+    };
+    let path = admin.path(&["users", name, what]);
+    let done = admin.ask(Method::POST, &path, Bytes::new()).await;
+    done.map_err(|refusal| refusal.missing(NO_SUCH_USER))?;
+    Ok(Answer::Nothing(StatusCode::OK))
+}

@@ -1,0 +1,349 @@
+//! Object operations.
+
+use http::header::{CACHE_CONTROL, EXPIRES};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use minikv_model::object::conditions::IfRange;
+use minikv_model::object::dates;
+use minikv_model::object::etag;
+use minikv_model::object::get_plan::AskedRange;
+use minikv_model::object::record::{ContentHeaders, ObjectRecord};
+use minikv_service::ops::{self, OpContext};
+use minikv_service::store::Conditions;
+use minikv_service::tenancy::bucket::BucketRef;
+use s3s::S3Response;
+use s3s::dto::*;
+
+use super::acl;
+use super::audited::Deletion;
+use super::call::Call;
+use super::copy_source::SourceName;
+use super::encryption;
+use super::error::WireError;
+use super::headers;
+use super::labels;
+use super::lock;
+use super::minio;
+use super::reply_body::ReplyBody;
+use super::xml::Document;
+
+pub type Reply<T> = Result<S3Response<T>, WireError>;
+
+pub(super) fn header(out: &mut HeaderMap, name: &'static str, value: &str) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
+        out.insert(HeaderName::from_static(name), value);
+    }
+}
+
+pub async fn put_object(
+    ctx: &OpContext,
+    call: &Call,
+    input: PutObjectInput,
+) -> Reply<PutObjectOutput> {
+    let request = ops::PutObject {
+        bucket: headers::bucket(call, input.bucket),
+        key: input.key,
+        headers: ContentHeaders::of_request(&call.headers),
+        metadata: headers::user_metadata(call)?,
+        labels: labels::asked(call)?,
+        tags: headers::tags(call)?,
+        acl: acl::of_object(call)?,
+        lock: lock::asked(call)?,
+        encryption: encryption::asked(call)?,
+        conditions: headers::write_conditions(call)?,
+        ttl: None,
+        payload: call.take_payload(),
+    };
+    let reply = ops::put_object(ctx, &call.caller, request).await?;
+    let mut out = HeaderMap::with_capacity(8);
+    header(&mut out, "etag", &etag::quoted(&reply.etag));
+    headers::of_checksum(&mut out, &reply.checksum);
+    header(&mut out, "x-amz-checksum-type", reply.checksum.kind.name());
+    if let Some(version) = reply.version {
+        header(&mut out, "x-amz-version-id", &version.to_string());
+    }
+    if let Some(expiration) = &reply.expiration {
+        header(&mut out, "x-amz-expiration", expiration);
+    }
+    encryption::tell_writer(&mut out, reply.guard.as_ref(), call);
+    Ok(S3Response::with_headers(PutObjectOutput::default(), out))
+}
+
+fn get(
+    call: &Call,
+    bucket: String,
+    key: String,
+    version: Option<String>,
+    part: Option<i32>,
+) -> Result<ops::GetObject, WireError> {
+    Ok(ops::GetObject {
+        bucket: headers::bucket(call, bucket),
+        key,
+        version,
+        conditions: headers::read_conditions(call)?,
+        range: call.header("range").and_then(AskedRange::parse),
+        if_range: call
+            .header("if-range")
+            .filter(|text| !text.is_empty())
+            .map(IfRange::parse),
+        // A negative part number gets the same error as 0.
+        part: part.map(|part| u32::try_from(part).unwrap_or(0)),
+        customer_key: encryption::customer_key(call)?,
+        ..ops::GetObject::default()
+    })
+}
+
+/// A 304 has the same cache headers as the 200, so `response-*` parameters override them there too.
+fn failed(call: &Call, error: ops::OpError) -> WireError {
+    let mut error = WireError::from(error);
+    if error.status == StatusCode::NOT_MODIFIED {
+        for (name, parameter) in [
+            (CACHE_CONTROL, "response-cache-control"),
+            (EXPIRES, "response-expires"),
+        ] {
+            if let Some(value) = call.parameter(parameter) {
+                error.headers.retain(|(other, _)| *other != name);
+                error.headers.push((name, value.to_owned()));
+            }
+        }
+    }
+    error
+}
+
+fn status(head: &ops::ObjectHead) -> StatusCode {
+    if head.plan.partial {
+        StatusCode::PARTIAL_CONTENT
+    } else {
+        StatusCode::OK
+    }
+}
+
+pub async fn get_object(
+    ctx: &OpContext,
+    call: &Call,
+    input: GetObjectInput,
+) -> Reply<GetObjectOutput> {
+    let request = get(
+        call,
+        input.bucket,
+        input.key,
+        input.version_id,
+        input.part_number,
+    )?;
+    let reply = ops::get_object(ctx, &call.caller, request).await;
+    let reply = reply.map_err(|error| failed(call, error))?;
+    call.answer(status(&reply.head), ReplyBody::from(reply.content));
+    Ok(S3Response::with_headers(
+        GetObjectOutput::default(),
+        headers::of_object(call, &reply.head)?,
+    ))
+}
+
+pub async fn head_object(
+    ctx: &OpContext,
+    call: &Call,
+    input: HeadObjectInput,
+) -> Reply<HeadObjectOutput> {
+    let request = get(
+        call,
+        input.bucket,
+        input.key,
+        input.version_id,
+        input.part_number,
+    )?;
+    let head = ops::head_object(ctx, &call.caller, request).await;
+    let head = head.map_err(|error| failed(call, error))?;
+    call.answer(status(&head), ReplyBody::empty());
+    Ok(S3Response::with_headers(
+        HeadObjectOutput::default(),
+        headers::of_object(call, &head)?,
+    ))
+}
+
+pub async fn delete_object(
+    ctx: &OpContext,
+    call: &Call,
+    input: DeleteObjectInput,
+) -> Reply<DeleteObjectOutput> {
+    minio::check_delete(call)?;
+    let request = ops::DeleteObject {
+        bucket: headers::bucket(call, input.bucket),
+        key: input.key,
+        version: input.version_id,
+        conditions: headers::delete_conditions(call)?,
+        bypass_governance: lock::bypass(call)?,
+    };
+    let reply = ops::delete_object(ctx, &call.caller, request).await?;
+    let mut out = HeaderMap::with_capacity(4);
+    if reply.marker {
+        header(&mut out, "x-amz-delete-marker", "true");
+    }
+    if let Some(version) = &reply.version {
+        header(&mut out, "x-amz-version-id", version);
+    }
+    Ok(S3Response::with_headers(DeleteObjectOutput::default(), out))
+}
+
+pub async fn delete_objects(
+    ctx: &OpContext,
+    call: &Call,
+    input: DeleteObjectsInput,
+) -> Reply<DeleteObjectsOutput> {
+    minio::check_delete(call)?;
+    let quiet = input.delete.quiet.unwrap_or(false);
+    let request = ops::DeleteObjects {
+        bucket: headers::bucket(call, input.bucket),
+        targets: input
+            .delete
+            .objects
+            .into_iter()
+            .map(target)
+            .collect::<Result<_, _>>()?,
+        bypass_governance: lock::bypass(call)?,
+    };
+    let outcomes = ops::delete_objects(ctx, &call.caller, request).await?;
+    let mut document = Document::new("DeleteResult");
+    let outcomes = outcomes.into_iter();
+    let deleted = outcomes.map(|outcome| delete_outcome(&mut document, outcome, quiet));
+    call.has_deleted(deleted.collect());
+    call.answer_with(document);
+    Ok(S3Response::new(DeleteObjectsOutput::default()))
+}
+
+fn delete_outcome(document: &mut Document, outcome: ops::DeleteOutcome, quiet: bool) -> Deletion {
+    let ops::DeleteOutcome {
+        key,
+        version,
+        result,
+    } = outcome;
+    let result = result.map_err(WireError::from);
+    let deletion = Deletion {
+        key: key.clone(),
+        version: version.clone(),
+        error: result.as_ref().err().map(|error| error.code),
+    };
+    match result {
+        Ok(_) if quiet => {}
+        Ok(reply) => document.inside("Deleted", |inner| {
+            inner.element("Key", key);
+            let made = reply.marker && version.is_none();
+            inner.maybe("VersionId", version.filter(|_| !made));
+            if reply.marker {
+                // The ID of the new delete marker, or of the deleted one.
+                inner.flag("DeleteMarker", true);
+                inner.maybe("DeleteMarkerVersionId", reply.version);
+            }
+        }),
+        Err(error) => document.inside("Error", |inner| {
+            inner.element("Key", key);
+            inner.maybe("VersionId", version);
+            inner.element("Code", error.code);
+            inner.element("Message", error.message);
+        }),
+    }
+    deletion
+}
+
+fn target(object: ObjectIdentifier) -> Result<ops::DeleteTarget, WireError> {
+    let modified = match object.last_modified_time {
+        None => None,
+        Some(time) => Some(milliseconds(&time)?),
+    };
+    let size = match object.size {
+        None => None,
+        Some(size) => Some(
+            u64::try_from(size)
+                .map_err(|_| WireError::bad("InvalidArgument", "Size must not be negative"))?,
+        ),
+    };
+    let conditions = Conditions {
+        if_match: object.e_tag.map(|etag| vec![etag.into_value()]),
+        if_match_size: size,
+        if_match_modified_ms: modified,
+        ..Conditions::default()
+    };
+    Ok(ops::DeleteTarget {
+        key: object.key,
+        version: object.version_id,
+        conditions,
+    })
+}
+
+/// Converts a date that s3s parsed to ms since 1970, rounded down to whole seconds.
+fn milliseconds(time: &Timestamp) -> Result<u64, WireError> {
+    let mut text = Vec::new();
+    let written = time.format(TimestampFormat::HttpDate, &mut text).is_ok();
+    let text = String::from_utf8(text).unwrap_or_default();
+    let seconds = dates::parse_http_date(&text).filter(|_| written);
+    seconds
+        .map(|seconds| seconds * 1_000)
+        .ok_or_else(|| WireError::bad("InvalidArgument", "LastModifiedTime is out of range"))
+}
+
+/// The source of a copy.
+pub fn source(call: &Call) -> Result<ops::CopySource, WireError> {
+    let SourceName {
+        bucket,
+        key,
+        version,
+    } = SourceName::parse(call.header("x-amz-copy-source").unwrap_or_default())?;
+    Ok(ops::CopySource {
+        bucket: BucketRef {
+            name: bucket,
+            expected_owner: call
+                .header("x-amz-source-expected-bucket-owner")
+                .map(str::to_owned),
+        },
+        key,
+        version,
+        conditions: headers::source_conditions(call)?,
+        customer_key: encryption::source_key(call)?,
+    })
+}
+
+pub async fn copy_object(
+    ctx: &OpContext,
+    call: &Call,
+    input: CopyObjectInput,
+) -> Reply<CopyObjectOutput> {
+    let request = ops::CopyObject {
+        source: source(call)?,
+        bucket: headers::bucket(call, input.bucket),
+        key: input.key,
+        directive: headers::directive(call, "x-amz-metadata-directive")?,
+        record: ObjectRecord {
+            headers: ContentHeaders::of_request(&call.headers),
+            metadata: headers::user_metadata(call)?,
+            labels: labels::asked(call)?,
+            ..ObjectRecord::default()
+        },
+        tags: headers::tags_of_copy(call)?,
+        acl: acl::of_object(call)?,
+        lock: lock::asked(call)?,
+        encryption: encryption::asked(call)?,
+        algorithm: headers::algorithm(call),
+        conditions: headers::write_conditions(call)?,
+    };
+    let reply = ops::copy_object(ctx, &call.caller, request).await?;
+    let mut document = Document::new("CopyObjectResult");
+    document.moment("LastModified", reply.modified_ms);
+    document.etag(&reply.etag);
+    if let Some(checksum) = &reply.record.checksum {
+        document.checksum(checksum);
+        document.element("ChecksumType", checksum.kind.name());
+    }
+    call.answer_with(document);
+    let mut out = HeaderMap::with_capacity(4);
+    for (name, version) in [
+        ("x-amz-copy-source-version-id", reply.source_version),
+        ("x-amz-version-id", reply.version),
+    ] {
+        if let Some(version) = version {
+            header(&mut out, name, &version.to_string());
+        }
+    }
+    encryption::tell_writer(&mut out, reply.guard.as_ref(), call);
+    if let Some(expiration) = &reply.expiration {
+        header(&mut out, "x-amz-expiration", expiration);
+    }
+    Ok(S3Response::with_headers(CopyObjectOutput::default(), out))
+}

@@ -1,0 +1,294 @@
+//! The elements of S3's XML documents and their allowed content.
+
+use std::borrow::Cow;
+
+use minikv_model::object::checksum::Algorithm;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// Every character is significant.
+    Text,
+    /// Surrounding spaces and quotes are stripped.
+    Name,
+    Number,
+    Flag,
+    /// A date or a timestamp.
+    Date,
+    /// One of these.
+    Word(&'static [&'static str]),
+}
+
+/// Elements that hold the same kind of value in every document.
+const VALUES: [(Kind, &[&str]); 4] = [
+    (
+        Kind::Number,
+        &[
+            "Days",
+            "DaysAfterInitiation",
+            "MaxAgeSeconds",
+            "NewerNoncurrentVersions",
+            "NoncurrentDays",
+            "ObjectSizeGreaterThan",
+            "ObjectSizeLessThan",
+            "PartNumber",
+            "Priority",
+            "Size",
+            "Years",
+        ],
+    ),
+    (
+        Kind::Flag,
+        &[
+            "BlockPublicAcls",
+            "BlockPublicPolicy",
+            "BucketKeyEnabled",
+            "ExcludeFolders",
+            "ExpiredObjectDeleteMarker",
+            "IgnorePublicAcls",
+            "Quiet",
+            "RestrictPublicBuckets",
+        ],
+    ),
+    (Kind::Date, &["Date", "RetainUntilDate"]),
+    (
+        Kind::Name,
+        &[
+            "AllowedHeader",
+            "AllowedOrigin",
+            "Event",
+            "ExposeHeader",
+            "KMSMasterKeyID",
+            "LocationConstraint",
+            "Queue",
+            "StorageClass",
+            "VersionId",
+        ],
+    ),
+];
+
+/// Elements that hold any text.
+const TEXTS: &[&str] = &[
+    "Account",
+    "Bucket",
+    "CloudFunction",
+    "DisplayName",
+    "ETag",
+    "EmailAddress",
+    "ExpiryUpdatedAt",
+    "ID",
+    "Id",
+    "Key",
+    "LastModifiedTime",
+    "Name",
+    "PartitionDateSource",
+    "Payer",
+    "Prefix",
+    "Role",
+    "TargetBucket",
+    "TargetPrefix",
+    "Topic",
+    "TransitionDefaultMinimumObjectSize",
+    "Type",
+    "URI",
+    "Value",
+];
+
+/// Elements that hold only elements. Sorted.
+const CONTAINERS: &[&str] = &[
+    "AbortIncompleteMultipartUpload",
+    "AccelerateConfiguration",
+    "AccessControlList",
+    "AccessControlPolicy",
+    "AccessControlTranslation",
+    "And",
+    "ApplyServerSideEncryptionByDefault",
+    "BlockedEncryptionTypes",
+    "BucketLoggingStatus",
+    "CORSConfiguration",
+    "CORSRule",
+    "CloudFunctionConfiguration",
+    "CompleteMultipartUpload",
+    "CreateBucketConfiguration",
+    "DefaultRetention",
+    "Delete",
+    "DeleteMarkerReplication",
+    "Destination",
+    "EncryptionConfiguration",
+    "EventBridgeConfiguration",
+    "ExcludedPrefixes",
+    "ExistingObjectReplication",
+    "Expiration",
+    "Filter",
+    "FilterRule",
+    "Grant",
+    "Grantee",
+    "LegalHold",
+    "LifecycleConfiguration",
+    "Location",
+    "LoggingEnabled",
+    "Metrics",
+    "NoncurrentVersionExpiration",
+    "NoncurrentVersionTransition",
+    "NotificationConfiguration",
+    "Object",
+    "ObjectLockConfiguration",
+    "Owner",
+    "OwnershipControls",
+    "Part",
+    "PartitionedPrefix",
+    "PublicAccessBlockConfiguration",
+    "QueueConfiguration",
+    "ReplicaModifications",
+    "ReplicationConfiguration",
+    "ReplicationTime",
+    "RequestPaymentConfiguration",
+    "Retention",
+    "Rule",
+    "S3Key",
+    "ServerSideEncryptionConfiguration",
+    "SimplePrefix",
+    "SourceSelectionCriteria",
+    "SseKmsEncryptedObjects",
+    "Tag",
+    "TagSet",
+    "Tagging",
+    "Tags",
+    "TargetGrants",
+    "TargetObjectKeyFormat",
+    "TopicConfiguration",
+    "Transition",
+    "VersioningConfiguration",
+];
+
+pub fn is_container(name: &str) -> bool {
+    CONTAINERS.binary_search(&name).is_ok()
+}
+
+/// Elements that hold one of a few words.
+fn word(root: &str, name: &str) -> Option<Kind> {
+    Some(Kind::Word(match (root, name) {
+        ("LegalHold", "Status") => &["ON", "OFF"],
+        ("VersioningConfiguration", "Status") => &["Enabled", "Suspended"],
+        (_, "Status") => &["Enabled", "Disabled"],
+        (_, "EncryptionType") => &["SSE-C", "NONE"],
+        (_, "MfaDelete" | "MFADelete") => &["Enabled", "Disabled"],
+        (_, "ObjectLockEnabled") => &["Enabled"],
+        (_, "Mode") => &["GOVERNANCE", "COMPLIANCE"],
+        (_, "AllowedMethod") => &["GET", "PUT", "POST", "DELETE", "HEAD"],
+        (_, "SSEAlgorithm") => &["AES256", "aws:kms", "aws:kms:dsse"],
+        (_, "ObjectOwnership") => &[
+            "BucketOwnerEnforced",
+            "BucketOwnerPreferred",
+            "ObjectWriter",
+        ],
+        (_, "Permission") => &["FULL_CONTROL", "WRITE", "WRITE_ACP", "READ", "READ_ACP"],
+        _ => return None,
+    }))
+}
+
+pub fn kind(root: &str, name: &str) -> Kind {
+    let listed = VALUES.iter().find(|(_, names)| names.contains(&name));
+    let listed = listed.map(|(kind, _)| *kind);
+    word(root, name).or(listed).unwrap_or(Kind::Text)
+}
+
+/// Whether the element occurs in any document that minikv reads.
+pub fn is_known(name: &str) -> bool {
+    let checksum = name.strip_prefix("Checksum");
+    names().any(|known| known == name) || checksum.and_then(Algorithm::by_name).is_some()
+}
+
+/// All element names, except the checksum elements.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    const WORDS: [&str; 10] = [
+        "AllowedMethod",
+        "EncryptionType",
+        "MFADelete",
+        "MfaDelete",
+        "Mode",
+        "ObjectLockEnabled",
+        "ObjectOwnership",
+        "Permission",
+        "SSEAlgorithm",
+        "Status",
+    ];
+    let values = VALUES.iter().flat_map(|(_, names)| names.iter().copied());
+    let others = TEXTS.iter().chain(CONTAINERS).copied();
+    values.chain(others).chain(WORDS)
+}
+
+/// The required children of an element.
+pub fn required(root: &str, name: &str) -> &'static [&'static str] {
+    match (root, name) {
+        (_, "Tag") => &["Key", "Value"],
+        (_, "Tagging") => &["TagSet"],
+        (_, "CORSConfiguration") => &["CORSRule"],
+        (_, "CORSRule") => &["AllowedOrigin", "AllowedMethod"],
+        ("LifecycleConfiguration", "LifecycleConfiguration") => &["Rule"],
+        ("LifecycleConfiguration", "Rule") => &["Status"],
+        ("LifecycleConfiguration", "AbortIncompleteMultipartUpload") => &["DaysAfterInitiation"],
+        ("ServerSideEncryptionConfiguration", "Rule") => &["ApplyServerSideEncryptionByDefault"],
+        (_, "ApplyServerSideEncryptionByDefault") => &["SSEAlgorithm"],
+        ("ObjectLockConfiguration", "ObjectLockConfiguration") => &["ObjectLockEnabled"],
+        ("ObjectLockConfiguration", "Rule") => &["DefaultRetention"],
+        (_, "DefaultRetention") => &["Mode"],
+        ("OwnershipControls", "Rule") => &["ObjectOwnership"],
+        ("LegalHold", "LegalHold") => &["Status"],
+        (_, "QueueConfiguration") => &["Queue", "Event"],
+        (_, "FilterRule") => &["Name", "Value"],
+        (_, "ReplicationConfiguration") => &["Role", "Rule"],
+        ("ReplicationConfiguration", "Rule") => &["Status", "Destination"],
+        ("ReplicationConfiguration", "Destination") => &["Bucket"],
+        ("Delete", "Delete") => &["Object"],
+        ("Delete", "Object") => &["Key"],
+        (_, "Part") => &["PartNumber", "ETag"],
+        _ => &[],
+    }
+}
+
+impl Kind {
+    /// Returns the normalized value. The error describes the expected form.
+    pub fn read(self, value: &str) -> Result<Cow<'_, str>, &'static str> {
+        let bare = bare(value);
+        Ok(match self {
+            Kind::Text => value.into(),
+            Kind::Name | Kind::Word(_) => bare.into(),
+            Kind::Number => {
+                let digits = bare.strip_prefix(['-', '+']).unwrap_or(bare);
+                if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
+                    return Err("a whole number");
+                }
+                bare.into()
+            }
+            Kind::Flag => match bare.to_ascii_lowercase().as_str() {
+                "true" | "1" => "true".into(),
+                "false" | "0" => "false".into(),
+                _ => return Err("true or false"),
+            },
+            Kind::Date if is_day(bare) => format!("{bare}T00:00:00Z").into(),
+            Kind::Date => bare.into(),
+        })
+    }
+}
+
+/// Strips surrounding spaces and quotes.
+fn bare(value: &str) -> &str {
+    let is_around = |c: char| c.is_whitespace() || "\"'“”„‘’".contains(c);
+    value.trim_matches(is_around)
+}
+
+/// `2026-12-31`.
+fn is_day(text: &str) -> bool {
+    let shape = text
+        .bytes()
+        .map(|b| if b.is_ascii_digit() { b'0' } else { b });
+    shape.eq(*b"0000-00-00")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn containers_are_sorted() {
+        assert!(super::CONTAINERS.is_sorted());
+    }
+}

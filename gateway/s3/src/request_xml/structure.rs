@@ -1,0 +1,109 @@
+//! Rejects parts of a document that s3s would skip.
+//!
+//! s3s ignores text between elements, attributes, and unknown children of the root. A skipped filter, part or retention changes what a
+//! request does. Always true: each of these is MalformedXML, with its line.
+
+use minikv_model::config::nearest::nearest;
+use quick_xml::events::attributes::Attributes;
+
+use super::tree::Element;
+use super::{elements, shown};
+
+/// The children of each root. CreateBucketConfiguration is not checked: none of its elements can cause a loss.
+fn children_of_root(root: &str) -> Option<&'static [&'static str]> {
+    Some(match root {
+        "AccelerateConfiguration" | "LegalHold" | "ObjectLockLegalHold" => &["Status"],
+        "AccessControlPolicy" => &["AccessControlList", "Owner"],
+        "BucketLoggingStatus" => &["LoggingEnabled"],
+        "CORSConfiguration" => &["CORSRule"],
+        "CompleteMultipartUpload" => &["Part"],
+        "Delete" => &["Object", "Quiet"],
+        // The last two are informational; other servers return them, and clients send them back.
+        "LifecycleConfiguration" | "BucketLifecycleConfiguration" => &[
+            "Rule",
+            "ExpiryUpdatedAt",
+            "TransitionDefaultMinimumObjectSize",
+        ],
+        "NotificationConfiguration" => &[
+            "QueueConfiguration",
+            "TopicConfiguration",
+            "CloudFunctionConfiguration",
+            "EventBridgeConfiguration",
+        ],
+        "ObjectLockConfiguration" => &["ObjectLockEnabled", "Rule"],
+        "OwnershipControls" | "ServerSideEncryptionConfiguration" => &["Rule"],
+        "PublicAccessBlockConfiguration" => &[
+            "BlockPublicAcls",
+            "BlockPublicPolicy",
+            "IgnorePublicAcls",
+            "RestrictPublicBuckets",
+        ],
+        "ReplicationConfiguration" => &["Role", "Rule"],
+        "RequestPaymentConfiguration" => &["Payer"],
+        "Retention" | "ObjectLockRetention" => &["Mode", "RetainUntilDate"],
+        "TagResourceRequest" => &["Tags"],
+        "Tagging" => &["TagSet"],
+        // `s3::buckets` reads the last three, which MinIO's clients send.
+        "VersioningConfiguration" => &[
+            "Status",
+            "MfaDelete",
+            "MFADelete",
+            "ExcludedPrefixes",
+            "ExcludeFolders",
+        ],
+        _ => return None,
+    })
+}
+
+/// `text`: the document that `root` was parsed from.
+pub fn check(root: &Element<'_>, text: &str) -> Result<(), String> {
+    let known = children_of_root(root.name);
+    if let Some(known) = known
+        && let Some(child) = root
+            .children
+            .iter()
+            .find(|child| !known.contains(&child.name))
+    {
+        let near = nearest(child.name, known.iter().copied());
+        let near = near.map_or_else(String::new, |near| format!("; did you mean <{near}>?"));
+        return Err(child.wrong(text, &format!("<{}> is not known here{near}", child.name)));
+    }
+    check_content(root, known.is_some(), text)
+}
+
+fn check_content(element: &Element<'_>, is_root: bool, text: &str) -> Result<(), String> {
+    let name = element.name;
+    if let Some(attribute) = ignored_attribute(element) {
+        let why = format!(
+            "<{name}> has no attribute `{}`; use an element",
+            shown(&attribute)
+        );
+        return Err(element.wrong(text, &why));
+    }
+    let value = element.value.trim();
+    if !value.is_empty()
+        && (is_root || !element.children.is_empty() || elements::is_container(name))
+    {
+        let why = format!(
+            "<{name}> must contain only elements, not the text `{}`",
+            shown(value)
+        );
+        return Err(element.wrong(text, &why));
+    }
+    let mut children = element.children.iter();
+    children.try_for_each(|child| check_content(child, false, text))
+}
+
+/// S3's only attributes are namespaces and the type of a grantee.
+fn ignored_attribute(element: &Element<'_>) -> Option<String> {
+    Attributes::new(element.attributes, 0)
+        .with_checks(false)
+        .find_map(|attribute| {
+            let Ok(attribute) = attribute else {
+                return Some(element.attributes.trim().to_owned());
+            };
+            let name = String::from_utf8_lossy(attribute.key.as_ref());
+            let is_known = name == "xmlns" || name.contains(':') || element.name == "Grantee";
+            (!is_known).then(|| name.into_owned())
+        })
+}

@@ -1,0 +1,258 @@
+//! STS, AWS's identity API: caller identity and temporary credentials.
+//!
+//! ```text
+//!   POST /     Action=GetCallerIdentity&Version=2011-06-15
+//!              Action=GetSessionToken&DurationSeconds=3600
+//!              Action=AssumeRole&RoleArn=...&RoleSessionName=...&Policy={...}
+//! ```
+//! Terraform requests the account number that it sends to S3 Control; `aws sts get-caller-identity`
+//! shows it to users.
+//!
+//! Always true: only an authenticated caller gets a result, and issued credentials never exceed the
+//! caller's own permissions.
+
+mod request;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, HOST};
+use http::request::Parts;
+use http::{HeaderValue, Method, Response, StatusCode};
+use minikv_model::auth::access_key::Keys;
+use minikv_model::auth::authenticate::{AuthError, Expected, Head, authenticate_with_body};
+use minikv_model::auth::caller::{Caller, ClientAddress, RequestFacts};
+use minikv_model::auth::canonical;
+use minikv_model::auth::principal::{Principal, Role, account_number};
+use minikv_model::auth::session::Credentials;
+use minikv_model::object::dates;
+use minikv_service::ops::OpContext;
+use minikv_service::tenancy::identity::sessions::{NewSession, SessionError};
+use request::{Form, Request};
+use secrecy::ExposeSecret;
+
+use super::audited::Who;
+use super::control::{document, refused};
+use super::error::WireError;
+use super::host::Hosts;
+use super::reply_body::ReplyBody;
+use super::request_body::{Leftover, RequestBody};
+use super::request_id::RequestId;
+use super::xml::element;
+
+/// The longest field is a policy of 2,048 characters.
+const MAX_BODY_BYTES: usize = 16 << 10;
+
+/// S3 has no POST without a bucket.
+pub fn is_sts(parts: &Parts, hosts: &Hosts) -> bool {
+    let header = |name| {
+        parts
+            .headers
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+    };
+    let is_form = |kind: &str| kind.starts_with("application/x-www-form-urlencoded");
+    parts.method == Method::POST
+        && parts.uri.path() == "/"
+        && header(CONTENT_TYPE).is_some_and(is_form)
+        && hosts.bucket(header(HOST).unwrap_or_default()).is_none()
+}
+
+/// Returns the response and the operation name.
+pub async fn answer(
+    parts: &Parts,
+    leftover: &Leftover,
+    ctx: &OpContext,
+    now: u64,
+    id: RequestId,
+) -> (Response<ReplyBody>, &'static str) {
+    let (who, form) = match verify(parts, leftover, ctx, now).await {
+        Ok(verified) => verified,
+        Err(error) => return (failed(&error, id), "Unknown"),
+    };
+    let form = Form(&form);
+    let operation = match form.action() {
+        "GetCallerIdentity" => "GetCallerIdentity",
+        "GetSessionToken" => "GetSessionToken",
+        "AssumeRole" => "AssumeRole",
+        _ => "Unknown",
+    };
+    let done = match form.read(&who) {
+        Ok(request) => run(ctx, &who, request).await,
+        Err(error) => Err(error),
+    };
+    let mut answer = match done {
+        Ok(result) => {
+            let xml = wrapped(operation, &result, id);
+            document(StatusCode::OK, xml, id)
+        }
+        Err(error) => failed(&error, id),
+    };
+    let address = parts.extensions.get::<ClientAddress>();
+    let facts = RequestFacts {
+        headers: http::HeaderMap::new(),
+        query: Vec::new(),
+        address: address.map(|client| client.0),
+        tls: false,
+        tls_version: None,
+        region: ctx.region_name(),
+        now,
+        signature: None,
+    };
+    let who = Who::new(&Caller::new(who, facts), parts.uri.clone(), Vec::new());
+    answer.extensions_mut().insert(who);
+    (answer, operation)
+}
+
+fn failed(error: &WireError, id: RequestId) -> Response<ReplyBody> {
+    let mut answer = document(error.status, refused(error, id), id);
+    for (name, value) in &error.headers {
+        if let Ok(value) = HeaderValue::try_from(value) {
+            answer.headers_mut().insert(name, value);
+        }
+    }
+    answer
+}
+
+/// Returns the authenticated caller and the form fields. As in AWS, fields may also be in the URL.
+async fn verify(
+    parts: &Parts,
+    leftover: &Leftover,
+    ctx: &OpContext,
+    now: u64,
+) -> Result<(Arc<Principal>, Vec<(String, String)>), WireError> {
+    let too_large = || WireError::bad("MaxMessageLengthExceeded", "Your request was too large.");
+    let body = match leftover.take_body() {
+        Some(client) => {
+            let body = RequestBody::new(client, None, None, leftover.clone());
+            let collected = body.collect(MAX_BODY_BYTES).await?;
+            collected.ok_or_else(too_large)?.0
+        }
+        None => Bytes::new(),
+    };
+    let bad_uri = |_| WireError::bad("InvalidURI", "Couldn't parse the specified URI.");
+    let mut query = canonical::query_pairs(parts.uri.query().unwrap_or("")).map_err(bad_uri)?;
+    let head = Head {
+        method: &parts.method,
+        path: parts.uri.path(),
+        query: &query,
+        headers: &parts.headers,
+    };
+    // Clients sign for their configured region or for us-east-1, regardless of the buckets' region.
+    let expected = Expected {
+        service: "sts",
+        region: None,
+    };
+    let identities = ctx.identities();
+    let check = |keys: &dyn Keys| authenticate_with_body(head, &body, keys, expected, now);
+    let who = identities.verify_with_sessions(check).await?;
+    let who = identities.confirm_now(&who).await;
+    let who = who.map_err(AuthError::from)?;
+    ctx.rates().take(&who)?;
+    let mut form = canonical::query_pairs(&String::from_utf8_lossy(&body)).map_err(bad_uri)?;
+    query.retain(|(name, _)| !name.to_ascii_lowercase().starts_with("x-amz-"));
+    form.append(&mut query);
+    Ok((who, form))
+}
+
+/// Returns the content of the response's result element.
+async fn run(ctx: &OpContext, who: &Principal, request: Request) -> Result<String, WireError> {
+    let mut xml = String::new();
+    let new = match request {
+        Request::GetCallerIdentity => {
+            element(&mut xml, "Arn", &arn(who));
+            element(&mut xml, "UserId", &user_id(who));
+            element(&mut xml, "Account", &account_number(who.tenant));
+            return Ok(xml);
+        }
+        Request::GetSessionToken { seconds } => NewSession {
+            seconds,
+            role: None,
+            policy: None,
+        },
+        Request::AssumeRole {
+            seconds,
+            role,
+            policy,
+        } => NewSession {
+            seconds,
+            role: Some(role),
+            policy,
+        },
+    };
+    let role = new.role.clone();
+    let made = ctx.identities().make_session(who, new).await;
+    let made = made.map_err(|error| match error {
+        SessionError::NotConfirmed(error) => AuthError::from(error).into(),
+        SessionError::TooLarge(error) => WireError::bad("PackedPolicyTooLarge", error.to_string()),
+    })?;
+    if let Some(role) = &role {
+        xml.push_str("<AssumedRoleUser>");
+        let name = role.rsplit('/').next().unwrap_or_default();
+        element(
+            &mut xml,
+            "AssumedRoleId",
+            &format!("{}:{name}", who.owner_id()),
+        );
+        element(&mut xml, "Arn", &arn_of_role(who, role));
+        xml.push_str("</AssumedRoleUser>");
+        element(&mut xml, "PackedPolicySize", &made.packed.to_string());
+    }
+    tell(&mut xml, &made);
+    Ok(xml)
+}
+
+fn tell(xml: &mut String, made: &Credentials) {
+    xml.push_str("<Credentials>");
+    element(xml, "AccessKeyId", &made.access_key);
+    element(xml, "SecretAccessKey", made.secret_key.expose_secret());
+    element(xml, "SessionToken", &made.token);
+    let expires = dates::rfc3339(made.expires * 1_000);
+    // Whole seconds, as in AWS. Some clients cannot parse anything else.
+    element(xml, "Expiration", &expires.replace(".000Z", "Z"));
+    xml.push_str("</Credentials>");
+}
+
+/// The ARN of a caller.
+fn arn(who: &Principal) -> String {
+    let role = who
+        .session
+        .as_ref()
+        .and_then(|session| session.role.as_ref());
+    if let Some(role) = role {
+        return arn_of_role(who, role);
+    }
+    let name = match who.role {
+        Role::Root => "root".to_owned(),
+        Role::TenantAdmin | Role::User | Role::Nobody => format!("user/{}", who.access_key),
+        Role::Member => format!("user/{}", who.user_name()),
+    };
+    format!("arn:aws:iam::{}:{name}", account_number(who.tenant))
+}
+
+/// `role`: `ROLE/NAME`.
+fn arn_of_role(who: &Principal, role: &str) -> String {
+    let account = account_number(who.tenant);
+    format!("arn:aws:sts::{account}:assumed-role/{role}")
+}
+
+fn user_id(who: &Principal) -> String {
+    let role = who
+        .session
+        .as_ref()
+        .and_then(|session| session.role.as_ref());
+    match role.and_then(|role| role.rsplit('/').next()) {
+        Some(name) => format!("{}:{name}", who.owner_id()),
+        None => who.owner_id(),
+    }
+}
+
+fn wrapped(operation: &str, result: &str, id: RequestId) -> String {
+    let mut xml = format!(
+        "<{operation}Response xmlns=\"https://sts.amazonaws.com/doc/2011-06-15/\"><{operation}Result>{result}</{operation}Result>\
+         <ResponseMetadata>"
+    );
+    element(&mut xml, "RequestId", &id.to_string());
+    xml.push_str(&format!("</ResponseMetadata></{operation}Response>"));
+    xml
+}

@@ -1,0 +1,239 @@
+//! The server as a node of a cluster.
+//!
+//! ```text
+//!   membership    whether this server is standalone, founds a cluster, joins one or resumes;  member_file: its key and certificates
+//!   address       node IDs and addresses, and where this node listens for the others
+//!   desk          admits new nodes and gateways that present a token (`token`);  gateway_tokens: those that were not revoked
+//!   gateway       this server as a gateway, which stores nothing
+//!   ring          one key ring for all nodes
+//!   waiting       the response to clients while there is no quorum
+//!   initial       machines that are started together form a cluster automatically
+//! ```
+//! Elsewhere: connections between nodes (the `minikv-net` package), all replicated state
+//! (`minikv_core`).
+
+pub mod address;
+pub mod desk;
+pub mod gateway;
+pub mod gateway_tokens;
+pub mod initial;
+pub mod member_file;
+pub mod membership;
+pub mod ring;
+pub mod token;
+pub mod waiting;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use desk::{AUTHORITY, Desk, DeskError};
+use futures::TryFutureExt;
+use member_file::MemberFile;
+use membership::Member;
+use minikv_admin::http::cluster::ClusterView;
+use minikv_base::env::Env;
+use minikv_base::env::disk::{Disk, MemoryDisk, RealDisk};
+use minikv_base::ids::NodeId;
+use minikv_base::jobs::{Job, JobError};
+use minikv_model::config::Config;
+use minikv_net::{Authority, Membership, NetError, Network, NodeKey};
+use minikv_node::{Node, NodeOptions};
+use zeroize::Zeroizing;
+
+use crate::tls::renew;
+
+/// Certificates are valid for 90 days.
+const RENEWAL: Duration = Duration::from_secs(30 * 24 * 3600);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// After an error that an operator must fix, such as an unwritable `node.pem`.
+const LONG_RETRY_DELAY: Duration = Duration::from_secs(60);
+
+/// This node's connections and cluster duties.
+pub struct ClusterNode {
+    pub member: Member,
+    pub network: Arc<Network>,
+    pub desk: Arc<Desk>,
+}
+
+impl ClusterNode {
+    /// Listens for the other nodes. `listener` is `None` for a gateway, which accepts no
+    /// connections from nodes.
+    pub fn start(
+        member: Member,
+        listener: Option<tokio::net::TcpListener>,
+    ) -> Result<ClusterNode, NetError> {
+        let desk = Arc::new(Desk::new(member.cluster, member.node));
+        let membership = Membership {
+            cluster: member.cluster,
+            node: member.node,
+            authority_pem: member.file.authority.clone(),
+            certificate_pem: member.file.certificate.clone(),
+            key: NodeKey::from_pem(&member.file.key)?,
+        };
+        let network = match listener {
+            Some(listener) => Network::start(membership, listener, desk.clone())?,
+            None => Network::without_port(membership)?,
+        };
+        Ok(ClusterNode {
+            member,
+            network,
+            desk,
+        })
+    }
+
+    pub fn env(&self) -> Env {
+        let disk: Arc<dyn Disk> = match self.is_gateway() {
+            true => Arc::new(MemoryDisk::default()),
+            false => Arc::new(RealDisk),
+        };
+        Env {
+            disk,
+            net: self.network.clone(),
+        }
+    }
+
+    pub fn is_gateway(&self) -> bool {
+        NodeId(self.member.node).is_gateway()
+    }
+
+    pub fn set(&self, options: &mut NodeOptions) {
+        options.cluster = Some(self.member.how.clone());
+        options.max_initial_version = self.member.max_initial_version;
+        options.presence = self.member.presence.clone();
+        if let Some(groups) = self.member.data_groups {
+            options.data_groups = groups;
+        }
+        if !self.founded() {
+            // The cluster has root credentials. Only its first node may replace them.
+            options.root = None;
+        }
+        if self.is_gateway() {
+            gateway::set(options);
+        }
+    }
+
+    /// For the HTTP port.
+    pub fn view(&self) -> ClusterView {
+        let (desk, other) = (self.desk.clone(), self.desk.clone());
+        ClusterView {
+            invite: Box::new(move || {
+                let desk = desk.clone();
+                Box::pin(async move { desk.invitation().await.map_err(|error| error.to_string()) })
+            }),
+            introduce: Box::new(move |question| {
+                let desk = other.clone();
+                let said = async move { desk.introduce(&question).await };
+                Box::pin(said.map_err(|error| error.to_string()))
+            }),
+            gateways: self.desk.clone(),
+            network: self.network.clone(),
+        }
+    }
+
+    fn founded(&self) -> bool {
+        matches!(self.member.how, minikv_node::Cluster::Found(_))
+    }
+
+    /// Call this once the store is open. Starts admitting new nodes and renewing certificates.
+    pub fn open(&self, node: &Arc<Node>, config: &Config) {
+        let renewal = node.kv().jobs().register("node-certificate");
+        if self.is_gateway() {
+            let (key, network) = (self.member.file.key.clone(), Arc::downgrade(&self.network));
+            let renewing = gateway::renew(config.clone(), key, network, renewal);
+            tokio::spawn(renewing);
+            return;
+        }
+        self.desk.open(node, &self.network);
+        let job = node.kv().jobs().register("gateway-tokens");
+        tokio::spawn(gateway_tokens::follow(Arc::downgrade(node), job));
+        let keeper = Keeper {
+            node: Arc::downgrade(node),
+            network: Arc::downgrade(&self.network),
+            data_dir: config.data_dir.clone(),
+            id: self.member.node,
+        };
+        tokio::spawn(keeper.run(renewal));
+    }
+}
+
+/// Writes the CA of a new cluster into group 0, and renews this node's certificate.
+struct Keeper {
+    node: Weak<Node>,
+    network: Weak<Network>,
+    data_dir: PathBuf,
+    id: u64,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum KeeperError {
+    #[error(transparent)]
+    Desk(#[from] DeskError),
+    #[error(transparent)]
+    Store(#[from] minikv_cluster::kv::KvError),
+    #[error(transparent)]
+    Net(#[from] NetError),
+    #[error("{0}")]
+    File(#[from] std::io::Error),
+    #[error("node.pem is missing")]
+    NoFile,
+}
+
+impl Keeper {
+    async fn run(self, job: Job) {
+        loop {
+            let (Some(node), Some(network)) = (self.node.upgrade(), self.network.upgrade()) else {
+                return;
+            };
+            let done = self.renew(&node, &network).await;
+            drop((node, network));
+            match done {
+                Ok(()) => {
+                    job.succeeded();
+                    tokio::time::sleep(RENEWAL).await;
+                }
+                Err(error @ (KeeperError::Net(_) | KeeperError::File(_) | KeeperError::NoFile)) => {
+                    job.failed(JobError::persistent(error));
+                    tokio::time::sleep(LONG_RETRY_DELAY).await;
+                }
+                Err(error) => {
+                    job.failed(JobError::transient(error));
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+
+    async fn renew(&self, node: &Node, network: &Network) -> Result<(), KeeperError> {
+        let mut file = MemberFile::read(&self.data_dir)?.ok_or(KeeperError::NoFile)?;
+        if !file.authority_key.is_empty() {
+            self.publish_authority(node, &file).await?;
+        }
+        let authority = Authority::from_pem(&desk::authority(node).await?)?;
+        let key = NodeKey::from_pem(&file.key)?;
+        file.certificate = authority.certify(self.id, &key.public_key(), renew::now())?;
+        file.authority = authority.certificate_pem().to_owned();
+        file.authority_key = Zeroizing::default();
+        file.write(&self.data_dir)?;
+        network.renew(&file.certificate)?;
+        Ok(())
+    }
+
+    /// Replaces any existing CA. It can only come from an earlier start that no node has joined
+    /// since.
+    async fn publish_authority(&self, node: &Node, file: &MemberFile) -> Result<(), KeeperError> {
+        let text = Bytes::from([&*file.authority, &*file.authority_key].concat());
+        let kv = node.kv();
+        loop {
+            let found = kv.secret(AUTHORITY).await?;
+            if found.value == text
+                || kv
+                    .set_secret(AUTHORITY, found.revision, text.clone())
+                    .await?
+            {
+                return Ok(());
+            }
+        }
+    }
+}

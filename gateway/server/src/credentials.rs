@@ -1,0 +1,154 @@
+//! `credentials.toml` in the data directory: the root credentials and the server's addresses, for
+//! users and for commands such as `minikv put`.
+//!
+//! Group 0 stores the credentials. The file is a copy that is rewritten at every start.
+//!
+//! Always true:
+//! * only the owner can read the file, from the moment it is created;
+//! * the file is replaced atomically (temporary file, then rename), except on a full disk.
+
+use std::fs::{OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use minikv_model::config::Secret;
+use serde::{Deserialize, Serialize};
+
+use super::whole_file;
+
+const HEAD: &str = "\
+# The root credentials of this minikv, and where it listened when it was last started.
+# With this file, anybody can read and change every object. The server writes it at every start; changes here have no effect.
+";
+
+#[derive(Clone, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct CredentialsFile {
+    pub access_key: String,
+    pub secret_key: Secret,
+    pub s3_endpoint: String,
+    pub http_endpoint: String,
+    /// The CA of `--tls auto`.
+    pub ca_cert: Option<PathBuf>,
+    /// The file of `--tls-cert`. Commands on this machine trust that certificate itself, whatever address they use.
+    pub server_cert: Option<PathBuf>,
+    /// The only region that the server accepts.
+    pub region: Option<String>,
+}
+
+/// The serialized form. It is a separate type because `Secret` never serializes its text.
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct Written<'a> {
+    access_key: &'a str,
+    secret_key: &'a str,
+    s3_endpoint: &'a str,
+    http_endpoint: &'a str,
+    ca_cert: Option<&'a Path>,
+    server_cert: Option<&'a Path>,
+    region: Option<&'a str>,
+}
+
+pub fn path(data_dir: &Path) -> PathBuf {
+    data_dir.join("credentials.toml")
+}
+
+/// `None` when there is no such file.
+pub fn read(data_dir: &Path) -> io::Result<Option<CredentialsFile>> {
+    match std::fs::read_to_string(path(data_dir)) {
+        Ok(text) => toml::from_str(&text).map(Some).map_err(|cause| {
+            io::Error::new(io::ErrorKind::InvalidData, cause.message().to_owned())
+        }),
+        Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(cause) => Err(cause),
+    }
+}
+
+/// Writes the file if its content has changed.
+pub fn write(data_dir: &Path, file: &CredentialsFile) -> io::Result<()> {
+    if matches!(read(data_dir), Ok(Some(there)) if there == *file) {
+        return Ok(());
+    }
+    let written = Written {
+        access_key: &file.access_key,
+        secret_key: file.secret_key.expose(),
+        s3_endpoint: &file.s3_endpoint,
+        http_endpoint: &file.http_endpoint,
+        ca_cert: file.ca_cert.as_deref(),
+        server_cert: file.server_cert.as_deref(),
+        region: file.region.as_deref(),
+    };
+    let text = format!(
+        "{HEAD}\n{}",
+        toml::to_string(&written).map_err(io::Error::other)?
+    );
+    let path = path(data_dir);
+    match whole_file::write(&path, text.as_bytes(), 0o600) {
+        Err(cause) if is_full(&cause) => {
+            // The server must still start, or nothing could be deleted.
+            if let Err(cause) = overwrite(&path, text.as_bytes()) {
+                let path = path.display();
+                tracing::warn!(%cause, %path, "the disk is full; commands may need --endpoint and keys until the next start");
+            }
+            Ok(())
+        }
+        written => written,
+    }
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
+/// Overwrites in place to reuse the file's block. A file torn by a crash is rewritten at the next
+/// start.
+fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).open(path)?;
+    file.set_permissions(Permissions::from_mode(0o600))?;
+    file.write_all(bytes)?;
+    file.set_len(bytes.len() as u64)?;
+    file.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn credentials_file_is_readable_only_by_its_owner() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = CredentialsFile {
+            access_key: "AK".into(),
+            secret_key: Secret::new("with \"quotes\" and \\"),
+            s3_endpoint: "http://127.0.0.1:9000".into(),
+            http_endpoint: "http://127.0.0.1:9001".into(),
+            ca_cert: None,
+            server_cert: Some("/etc/cert.pem".into()),
+            region: Some("eu-central-1".into()),
+        };
+        write(dir.path(), &file).unwrap();
+        assert_eq!(read(dir.path()).unwrap().unwrap(), file);
+        let mode = std::fs::metadata(path(dir.path()))
+            .unwrap()
+            .permissions()
+            .mode();
+        assert_eq!(mode & 0o777, 0o600);
+        // A second start with another address.
+        let moved = CredentialsFile {
+            s3_endpoint: "http://127.0.0.1:1".into(),
+            ..file
+        };
+        write(dir.path(), &moved).unwrap();
+        assert_eq!(read(dir.path()).unwrap().unwrap(), moved);
+    }
+
+    #[test]
+    fn missing_credentials_file_is_none() {
+        assert_eq!(read(Path::new("/nonexistent")).unwrap(), None);
+    }
+}

@@ -1,0 +1,241 @@
+//! The key ring file: created at the first start, read at every start, and watched while the server
+//! runs.
+//!
+//! Always true:
+//! * only the owner can read the file, from the moment it is created. It is replaced atomically,
+//!   and is durable before any of its keys is used to encrypt;
+//! * every change holds a lock on the directory, so concurrent `minikv key` commands cannot lose a
+//!   key;
+//! * if the file becomes unreadable, a running server keeps its current ring and logs an error.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use minikv_model::config::text_file;
+use minikv_model::object::encryption::keys::MasterKey;
+use minikv_model::object::encryption::ring::{KeyRing, RingError};
+use minikv_model::object::text::Syntax;
+use minikv_service::ops::{OpContext, random_key};
+use rustix::fs::FlockOperation;
+
+use super::{credentials, whole_file};
+
+/// Name of the key in a new ring.
+pub const FIRST_KEY: &str = "minikv";
+
+/// How often a running server checks whether the file has changed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+const HEAD: &str = "\
+# The master keys of this minikv for server-side encryption. Without them, encrypted objects can never be read again: keep
+# a copy of this file in another place. With it and the data, anybody can read everything but SSE-C. `minikv key` changes it.
+";
+
+#[derive(Debug, thiserror::Error)]
+pub enum KeyringError {
+    #[error("the key ring {0} does not exist; create it with: minikv key add NAME --keyring {0}")]
+    Missing(PathBuf),
+    #[error(
+        "the key ring {0} is missing, and encrypted objects and the secrets of access keys cannot be read without it; restore it, or \
+         set `keyring` if it is stored elsewhere. To accept the loss, create a new one: minikv key add {FIRST_KEY} --keyring {0}"
+    )]
+    Lost(PathBuf),
+    #[error("the key ring {path}: {cause}")]
+    Bad {
+        path: PathBuf,
+        #[source]
+        cause: RingError,
+    },
+    #[error("the key ring {path}: {cause}")]
+    Io {
+        path: PathBuf,
+        #[source]
+        cause: io::Error,
+    },
+}
+
+/// `named` is the setting `keyring`.
+pub fn path(data_dir: &Path, named: Option<&Path>) -> PathBuf {
+    self::named(named).map_or_else(|| data_dir.join("keyring.toml"), Path::to_owned)
+}
+
+/// An empty setting, as in the example file, counts as unset.
+fn named(setting: Option<&Path>) -> Option<&Path> {
+    setting.filter(|named| !named.as_os_str().is_empty())
+}
+
+/// Whether the setting `keyring` names a file.
+pub fn is_named(setting: Option<&Path>) -> bool {
+    named(setting).is_some()
+}
+
+/// Fails before anything is started if the configured ring is missing or unreadable.
+pub fn check(named: Option<&Path>) -> Result<(), KeyringError> {
+    match self::named(named) {
+        Some(path) if read(path)?.is_none() => Err(KeyringError::Missing(path.to_owned())),
+        _ => Ok(()),
+    }
+}
+
+/// `None` when there is no such file.
+pub fn read(path: &Path) -> Result<Option<KeyRing>, KeyringError> {
+    let io = |cause| KeyringError::Io {
+        path: path.to_owned(),
+        cause,
+    };
+    let text = match text_file::read(path, Syntax::Toml) {
+        Ok(text) => text,
+        Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(cause) => return Err(io(cause)),
+    };
+    let ring = KeyRing::parse(&text).map_err(|cause| KeyringError::Bad {
+        path: path.to_owned(),
+        cause,
+    })?;
+    Ok(Some(ring))
+}
+
+/// The ring that a server starts with. Only the first start creates one, and only in the data directory: a new ring could not decrypt
+/// what the old one encrypted.
+pub fn open(data_dir: &Path, named: Option<&Path>) -> Result<KeyRing, KeyringError> {
+    let path = path(data_dir, named);
+    match read(&path)? {
+        Some(ring) => {
+            warn_if_open(&path);
+            Ok(ring)
+        }
+        None if is_named(named) => Err(KeyringError::Missing(path)),
+        // The first start writes the credentials file after the ring.
+        None if credentials::path(data_dir).exists() => Err(KeyringError::Lost(path)),
+        None => {
+            let ring = change(&path, |ring| match ring {
+                // Another process created it.
+                Some(ring) => Ok(ring),
+                None => KeyRing::new(FIRST_KEY, new_key()),
+            })?;
+            tracing::info!(path = %path.display(), "created a key ring for server-side encryption; keep a copy of it in a separate location");
+            Ok(ring)
+        }
+    }
+}
+
+pub fn new_key() -> MasterKey {
+    MasterKey::of_random(random_key())
+}
+
+/// Changes the file under the lock. The change is durable when this returns.
+pub fn change(
+    path: &Path,
+    how: impl FnOnce(Option<KeyRing>) -> Result<KeyRing, RingError>,
+) -> Result<KeyRing, KeyringError> {
+    let io = |cause: io::Error| KeyringError::Io {
+        path: path.to_owned(),
+        cause,
+    };
+    let dir = path
+        .parent()
+        .filter(|dir| !dir.as_os_str().is_empty())
+        .unwrap_or(Path::new("."));
+    let dir = File::open(dir).map_err(io)?;
+    rustix::fs::flock(&dir, FlockOperation::LockExclusive).map_err(|cause| io(cause.into()))?;
+    let ring = how(read(path)?).map_err(|cause| KeyringError::Bad {
+        path: path.to_owned(),
+        cause,
+    })?;
+    let keys = ring.text();
+    // Allocate the full size up front: a buffer that grows leaves copies of the keys in memory.
+    let mut text = zeroize::Zeroizing::new(String::with_capacity(HEAD.len() + 1 + keys.len()));
+    for part in [HEAD, "\n", &keys] {
+        text.push_str(part);
+    }
+    whole_file::write(path, text.as_bytes(), 0o600).map_err(io)?;
+    Ok(ring)
+}
+
+fn warn_if_open(path: &Path) {
+    let mode = std::fs::metadata(path).map_or(0, |found| found.mode());
+    if mode & 0o077 != 0 {
+        tracing::warn!(path = %path.display(), mode = format!("{:o}", mode & 0o777), "other users can read the key ring; run chmod 600 on it");
+    }
+}
+
+/// Differs after every change of the file.
+fn version(path: &Path) -> Option<(u64, i64, i64)> {
+    let found = std::fs::metadata(path).ok()?;
+    Some((found.ino(), found.mtime(), found.mtime_nsec()))
+}
+
+/// Reloads the ring in the running server when the file changes.
+pub async fn watch(path: PathBuf, ops: OpContext) {
+    let mut seen = version(&path);
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let now = version(&path);
+        if now == seen {
+            continue;
+        }
+        seen = now;
+        match read(&path) {
+            Ok(Some(ring)) => {
+                tracing::info!(path = %path.display(), "using the changed key ring");
+                ops.replace_ring(ring);
+            }
+            Ok(None) => {
+                tracing::error!(path = %path.display(), "the key ring file is missing; the server keeps using the ring it has loaded");
+            }
+            Err(error) => {
+                tracing::error!(%error, "the changed key ring cannot be used; the server keeps using the old one")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn first_start_creates_a_ring_readable_only_by_its_owner() {
+        let dir = tempfile::tempdir().unwrap();
+        let ring = open(dir.path(), None).unwrap();
+        let file = path(dir.path(), None);
+        let mode = std::fs::metadata(&file).unwrap().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        assert_eq!(open(dir.path(), None).unwrap(), ring, "and keeps it");
+        assert_eq!(ring.current_name(), FIRST_KEY);
+    }
+
+    /// A mistyped path must not create a second ring.
+    #[test]
+    fn configured_ring_must_exist() {
+        let dir = tempfile::tempdir().unwrap();
+        let named = dir.path().join("keys.toml");
+        let error = open(dir.path(), Some(&named)).unwrap_err();
+        assert!(error.to_string().contains("minikv key add"), "{error}");
+        std::fs::write(&named, "current = \"a\"").unwrap();
+        assert!(matches!(
+            open(dir.path(), Some(&named)),
+            Err(KeyringError::Bad { .. })
+        ));
+    }
+
+    #[test]
+    fn rotation_keeps_existing_keys() {
+        let dir = tempfile::tempdir().unwrap();
+        let before = open(dir.path(), None).unwrap();
+        let file = path(dir.path(), None);
+        let rotated = change(&file, |ring| {
+            let mut ring = ring.unwrap();
+            ring.rotate(FIRST_KEY, new_key())?;
+            Ok(ring)
+        })
+        .unwrap();
+        let old = before.current().unwrap().newest().id();
+        assert!(rotated.master(old).is_some());
+        assert_eq!(read(&file).unwrap(), Some(rotated));
+    }
+}

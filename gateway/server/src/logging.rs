@@ -1,0 +1,120 @@
+//! Writes log lines to standard error: human-readable on a terminal, otherwise one JSON object per
+//! line.
+//!
+//! Always true: `tracing` never receives a secret, an Authorization header or a presigned query.
+//! Requests are logged by operation, bucket and request ID, not by URL. A line that cannot be
+//! written (full disk, broken pipe) is dropped with no other effect.
+
+use std::io::IsTerminal;
+
+use minikv_model::config::{ConfigError, LogFormat, Origin};
+use tracing_subscriber::EnvFilter;
+
+/// Libraries that log too much at `info` or `error`: openraft logs every step of an election, and
+/// s3s logs every 404. A filter that names them enables them.
+const QUIET: &str = "openraft=error,s3s=off,hyper=warn";
+
+/// Log targets are module paths in the crate that defines the module, but filters may use the public
+/// paths of `minikv` and `minikv_core`. Each row is a public path and the target that it stands for.
+const TARGETS: &[(&str, &str)] = &[
+    ("minikv_core::env", "minikv_base::env"),
+    ("minikv_core::jobs", "minikv_base::jobs"),
+    ("minikv_core::steps", "minikv_base::steps"),
+    ("minikv_core::engine", "minikv_storage::engine"),
+    ("minikv_core::log", "minikv_storage::log"),
+    ("minikv_core::state", "minikv_state"),
+    ("minikv_core::chunk", "minikv_cluster::chunk"),
+    ("minikv_core::directory", "minikv_cluster::directory"),
+    ("minikv_core::group", "minikv_cluster::group"),
+    ("minikv_core::kv", "minikv_cluster::kv"),
+    ("minikv_core::leader", "minikv_cluster::leader"),
+    ("minikv_core::raft", "minikv_cluster::raft"),
+    ("minikv_core::repair", "minikv_cluster::repair"),
+    ("minikv_core::replica", "minikv_cluster::replica"),
+    ("minikv_core::shard", "minikv_cluster::shard"),
+    ("minikv_core::store", "minikv_cluster::store"),
+    ("minikv_core::txn", "minikv_cluster::txn"),
+    ("minikv_core::node", "minikv_node"),
+    ("minikv::auth", "minikv_model::auth"),
+    ("minikv::config", "minikv_model::config"),
+    ("minikv::object", "minikv_model::object"),
+    ("minikv::kv", "minikv_service::kv"),
+    ("minikv::ops", "minikv_service::ops"),
+    ("minikv::outbound", "minikv_service::outbound"),
+    ("minikv::store", "minikv_service::store"),
+    ("minikv::tenancy", "minikv_service::tenancy"),
+    ("minikv::trace", "minikv_service::trace"),
+    ("minikv::s3", "minikv_s3"),
+    ("minikv::grpc", "minikv_admin::grpc"),
+    ("minikv::http", "minikv_admin::http"),
+    ("minikv::serve", "minikv_server"),
+    ("minikv::cli", "minikv_cli"),
+];
+
+/// Adds a directive for each target that a public path in `filter` stands for.
+fn with_crate_targets(filter: &str) -> String {
+    let mut all = filter.to_owned();
+    for directive in filter.split(',') {
+        let (path, rest) =
+            directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
+        for (public, target) in TARGETS {
+            if let Some(inner) = path.strip_prefix(public) {
+                all += &format!(",{target}{inner}{rest}");
+            } else if ["minikv_core", "minikv_core::", "minikv::"].contains(&path)
+                && public.starts_with(path)
+            {
+                all += &format!(",{target}{rest}");
+            }
+        }
+    }
+    all
+}
+
+pub fn start(filter: &str, format: LogFormat, origin: &Origin) -> Result<(), ConfigError> {
+    let filter =
+        EnvFilter::try_new(format!("{QUIET},{}", with_crate_targets(filter))).map_err(|cause| {
+            ConfigError::BadValue {
+                key: "log".to_owned(),
+                value: format!("`{filter}`"),
+                origin: origin.clone(),
+                what: cause.to_string(),
+            }
+        })?;
+    let terminal = std::io::stderr().is_terminal();
+    let pretty = match format {
+        LogFormat::Pretty => true,
+        LogFormat::Json => false,
+        LogFormat::Auto => terminal,
+    };
+    let lines = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(std::io::stderr)
+        // The error would be printed to standard error, which would panic the task that wrote the
+        // line.
+        .log_internal_errors(false);
+    // When tests start a second server in one process, the first logger stays.
+    let _ = if pretty {
+        lines
+            .with_ansi(terminal && std::env::var_os("NO_COLOR").is_none())
+            .try_init()
+    } else {
+        lines.json().flatten_event(true).try_init()
+    };
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn public_module_paths_select_the_targets_of_their_crates() {
+        assert_eq!(
+            with_crate_targets("info,minikv::s3=debug,minikv_core::log::writer"),
+            "info,minikv::s3=debug,minikv_core::log::writer,minikv_s3=debug,minikv_storage::log::writer"
+        );
+        let core = with_crate_targets("minikv_core=debug");
+        assert!(core.contains(",minikv_node=debug") && !core.contains("minikv_s3"));
+        assert_eq!(with_crate_targets("warn,minikv=trace"), "warn,minikv=trace");
+    }
+}

@@ -1,0 +1,67 @@
+//! Converts the settings into node options.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use minikv_cluster::kv::Credentials;
+use minikv_model::config::{Engine, Fsync, Loaded, Origin};
+use minikv_node::{EngineKind, FsyncPolicy, NodeOptions};
+use minikv_service::store::lifecycle::Calendar;
+
+pub fn node_options(loaded: &Loaded) -> NodeOptions {
+    let config = &loaded.config;
+    let mut options = NodeOptions::new(&config.data_dir);
+    options.engine = match config.engine {
+        Engine::Native => EngineKind::Native,
+        Engine::Memory => EngineKind::Memory,
+        Engine::Sled => EngineKind::Sled,
+        Engine::Rocksdb => EngineKind::Rocksdb,
+    };
+    options.fsync = match config.fsync {
+        Fsync::Always => FsyncPolicy::Always,
+        Fsync::Interval => FsyncPolicy::Interval(Duration::from_millis(config.fsync_interval_ms)),
+        Fsync::Never => FsyncPolicy::Never,
+    };
+    options.root = match (&config.root_access_key, &config.root_secret_key) {
+        (Some(access_key), Some(secret_key)) => Some(Credentials {
+            access_key: access_key.clone(),
+            secret_key: secret_key.expose().to_owned(),
+        }),
+        _ => None,
+    };
+    // If unset, use the cluster's replica count.
+    let is_given = loaded.origin("replicas") != Origin::Default;
+    options.replicas = is_given.then_some(config.replicas as usize);
+    let store = &config.store;
+    if store.segment_mib > 0 {
+        options.limits.segment_bytes = Some(store.segment_mib << 20);
+    }
+    if (1..=2).contains(&store.segment_mib) {
+        // A record can take at most half a segment, so 1 MiB frames would be rejected.
+        options.limits.chunk_bytes = store.segment_mib << 17;
+    }
+    options.limits.overlay_bytes = (store.overlay_mib as usize) << 20;
+    options.limits.block_cache_bytes = (store.block_cache_mib as usize) << 20;
+    options.limits.release_after = Duration::from_secs(store.release_after_seconds);
+    options.limits.upload_expiry = Duration::from_secs(store.upload_expiry_days * 24 * 3600);
+    options.limits.scrub_every = Duration::from_secs(store.scrub_days * 24 * 3600);
+    let day = Duration::from_secs(store.lifecycle_day_seconds);
+    if store.lifecycle_day_seconds < 86_400 {
+        let seconds = store.lifecycle_day_seconds;
+        tracing::warn!(
+            seconds,
+            "days of lifecycle rules are shortened; for tests only"
+        );
+    }
+    options.lifecycle = Some(Arc::new(Calendar::new(day)));
+    #[cfg(debug_assertions)]
+    if std::env::var_os(NEXT_VERSION).is_some() {
+        options.newest_version.0 += 1;
+    }
+    options
+}
+
+/// For upgrade tests: makes a debug build act as the next release, which supports one more cluster
+/// version.
+#[cfg(debug_assertions)]
+const NEXT_VERSION: &str = "TEST_NEXT_CLUSTER_VERSION";

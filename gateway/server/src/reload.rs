@@ -1,0 +1,135 @@
+//! Reloads the settings on SIGHUP. Users and certificate files take effect immediately, and
+//! everything else at the next start.
+//!
+//! Always true: rejected settings change nothing, and the reason is logged.
+//!
+//! Closing a terminal also sends SIGHUP. In that case the server stops, like any other program
+//! started from that terminal.
+
+use std::io::{self, IsTerminal};
+use std::sync::Arc;
+
+use minikv_model::config::settings::settings;
+use minikv_model::config::{Config, ConfigError, Loaded};
+use rustix::process::{Signal as Number, getpid, kill_process};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::Notify;
+
+use super::users::Users;
+
+/// Reads the settings from the same sources as at startup.
+pub type ReadAgain = Box<dyn Fn() -> Result<Loaded, ConfigError> + Send + Sync>;
+
+/// The stream of SIGHUP signals. Once it exists, they no longer terminate the process.
+pub struct Hangups {
+    signal: Signal,
+    had_terminal: bool,
+}
+
+impl Hangups {
+    pub fn catch() -> io::Result<Hangups> {
+        Ok(Hangups {
+            signal: signal(SignalKind::hangup())?,
+            had_terminal: has_terminal(),
+        })
+    }
+}
+
+/// A closed terminal no longer counts as a terminal.
+fn has_terminal() -> bool {
+    io::stdin().is_terminal() || io::stderr().is_terminal()
+}
+
+pub struct Reload {
+    pub hangups: Hangups,
+    pub read_again: ReadAgain,
+    /// The settings at startup.
+    pub config: Config,
+    pub users: Users,
+    /// Triggers a reload of the certificate files.
+    pub certificate: Arc<Notify>,
+}
+
+impl Reload {
+    pub async fn run(mut self) {
+        while self.hangups.signal.recv().await.is_some() {
+            if self.hangups.had_terminal && !has_terminal() {
+                tracing::info!("the terminal is closed");
+                if let Err(cause) = kill_process(getpid(), Number::TERM) {
+                    tracing::error!(%cause, "cannot stop");
+                }
+                return;
+            }
+            self.certificate.notify_one();
+            match self.reload().await {
+                Ok(()) => {
+                    tracing::info!(users = self.config.users.len(), "reloaded the settings")
+                }
+                Err(error) => {
+                    tracing::error!(%error, "the new settings were rejected; the server keeps its current settings")
+                }
+            }
+        }
+    }
+
+    async fn reload(&mut self) -> Result<(), super::users::UsersError> {
+        let loaded = (self.read_again)()?;
+        for warning in &loaded.warnings {
+            tracing::warn!("{warning}");
+        }
+        let Loaded { config, .. } = loaded;
+        let changed = changed(&self.config, &config);
+        if !changed.is_empty() {
+            let changed = changed.join(", ");
+            tracing::warn!("these settings changed and take effect at the next start: {changed}");
+        }
+        // Whether a weak secret is rejected depends on the addresses that the server is actually
+        // listening on.
+        let config = Config {
+            users: config.users,
+            ..self.config.clone()
+        };
+        self.users.replace(&config).await?;
+        self.config = config;
+        Ok(())
+    }
+}
+
+/// Keys of the settings that differ, excluding users.
+fn changed(before: &Config, after: &Config) -> Vec<&'static str> {
+    let table = |config| toml::Table::try_from(config).unwrap_or_default();
+    let (before_table, after_table) = (table(before), table(after));
+    let value = |table: &toml::Table, path: &str| match path.split_once('.') {
+        Some((section, key)) => table.get(section).and_then(|inner| inner.get(key)).cloned(),
+        None => table.get(path).cloned(),
+    };
+    let differs = |path: &str| match path {
+        "users" => false,
+        // The secret's text is never serialized.
+        "root-secret-key" => before.root_secret_key != after.root_secret_key,
+        path => value(&before_table, path) != value(&after_table, path),
+    };
+    let paths = settings().iter().map(|setting| setting.path);
+    paths.filter(|path| differs(path)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use minikv_model::config::Secret;
+
+    use super::*;
+
+    #[test]
+    fn settings_that_need_a_restart_are_listed() {
+        let before = Config::default();
+        let mut after = Config {
+            demo: true,
+            root_secret_key: Some(Secret::new("another-8812")),
+            ..before.clone()
+        };
+        after.limits.connections = 5;
+        let names = changed(&before, &after);
+        assert_eq!(names, ["root-secret-key", "demo", "limits.connections"]);
+        assert!(changed(&before, &before).is_empty());
+    }
+}

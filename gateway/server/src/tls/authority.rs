@@ -1,0 +1,335 @@
+//! `--tls auto`: a local CA, and certificates for this server.
+//!
+//! ```text
+//!   DATA/tls/ca-key.pem   the CA's key, created once; only its owner can read it
+//!   DATA/tls/ca.pem       the CA's certificate, which clients must trust
+//! ```
+//! The server's own key is generated at every start and kept only in memory.
+//!
+//! Always true:
+//! * the CA stays the same after restarts, changes of address, and the loss of `ca.pem`, which is written again from its key;
+//! * a lost key is never replaced silently, because clients would no longer trust the server;
+//! * the CA signs only certificates of this server, for this machine's names and the configured ones.
+
+use std::fs::DirBuilder;
+use std::io;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use minikv_model::config::Config;
+use minikv_model::object::dates;
+use minikv_model::object::etag::hex;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
+};
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SigningKey};
+use sha2::{Digest, Sha256};
+
+use crate::whole_file;
+
+const DAY: u64 = 86_400;
+/// Ten years: when a CA expires, every client needs a new one.
+const CA_DAYS: u64 = 3_652;
+/// Browsers reject certificates that are valid for longer.
+pub const LEAF_DAYS: u64 = 397;
+
+#[derive(Debug, thiserror::Error)]
+pub enum AuthorityError {
+    #[error("cannot access the CA of --tls auto in {path}: {cause}")]
+    Io {
+        path: PathBuf,
+        #[source]
+        cause: io::Error,
+    },
+    #[error("{path} is not the key that --tls auto wrote; restore it, or remove the directory {dir} for a new CA (clients then need the new ca.pem)", dir = path.parent().unwrap_or(path).display())]
+    InvalidKey { path: PathBuf },
+    #[error("{path} is missing, but the certificate that clients trust still exists; restore the key, or remove the directory {dir} to create a new CA (clients then need the new ca.pem)", dir = path.parent().unwrap_or(path).display())]
+    LostKey { path: PathBuf },
+    #[error("cannot create a certificate: {0}")]
+    Sign(#[from] rcgen::Error),
+    #[error("cannot use the new key: {0}")]
+    Key(#[from] rustls::Error),
+}
+
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    ca_cert: PathBuf,
+}
+
+impl Authority {
+    /// Opens the CA of this data directory, or creates one. `now` is in Unix time.
+    pub fn open(data_dir: &Path, now: u64) -> Result<Authority, AuthorityError> {
+        let dir = data_dir.join("tls");
+        let io = |path: &Path| {
+            let path = path.to_owned();
+            move |cause| AuthorityError::Io { path, cause }
+        };
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o755)
+            .create(&dir)
+            .map_err(io(&dir))?;
+        let path = dir.join("ca.pem");
+        let cert = match std::fs::read(&path) {
+            Ok(pem) => Some(pem),
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => None,
+            Err(cause) => return Err(io(&path)(cause)),
+        };
+        let key_path = dir.join("ca-key.pem");
+        let key = match std::fs::read_to_string(&key_path) {
+            Ok(text) => KeyPair::from_pem(&text).map_err(|_| AuthorityError::InvalidKey {
+                path: key_path.clone(),
+            })?,
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound && cert.is_some() => {
+                return Err(AuthorityError::LostKey { path: key_path });
+            }
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => {
+                let key = KeyPair::generate()?;
+                whole_file::write(&key_path, key.serialize_pem().as_bytes(), 0o600)
+                    .map_err(io(&key_path))?;
+                key
+            }
+            Err(cause) => return Err(io(&key_path)(cause)),
+        };
+        let params = ca_params(&key, now);
+        if !cert.as_deref().is_some_and(|pem| belongs(pem, &key)) {
+            if cert.is_some() {
+                let path = path.display();
+                tracing::warn!(%path, "the certificate did not match the CA's key and is being replaced; clients must trust the new one");
+            }
+            let cert = params.self_signed(&key)?;
+            whole_file::write(&path, cert.pem().as_bytes(), 0o644).map_err(io(&path))?;
+        }
+        let ca_cert = std::fs::canonicalize(&path).map_err(io(&path))?;
+        Ok(Authority {
+            issuer: Issuer::new(params, key),
+            ca_cert,
+        })
+    }
+
+    /// An absolute path.
+    pub fn ca_cert(&self) -> &Path {
+        &self.ca_cert
+    }
+
+    /// Generates a key, and a certificate for these names and addresses.
+    pub fn issue(&self, names: &[String], now: u64) -> Result<CertifiedKey, AuthorityError> {
+        let mut params = CertificateParams::new(names)?;
+        params.distinguished_name = named("minikv server");
+        valid_for(&mut params, now, LEAF_DAYS);
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        // Strict verifiers such as Python 3.13 require it.
+        params.use_authority_key_identifier_extension = true;
+        let key = KeyPair::generate()?;
+        let cert = params.signed_by(&key, &self.issuer)?;
+        Ok(CertifiedKey::new(
+            vec![cert.der().clone()],
+            signing_key(&key)?,
+        ))
+    }
+}
+
+/// Whether a PEM file holds the certificate of this key.
+fn belongs(pem: &[u8], key: &KeyPair) -> bool {
+    let cert = CertificateDer::from_pem_slice(pem).ok();
+    let key = signing_key(key).ok();
+    cert.zip(key)
+        .is_some_and(|(cert, key)| CertifiedKey::new(vec![cert], key).keys_match().is_ok())
+}
+
+fn signing_key(key: &KeyPair) -> Result<Arc<dyn SigningKey>, rustls::Error> {
+    let der = PrivateKeyDer::try_from(key.serialize_der())
+        .map_err(|what| rustls::Error::General(what.to_owned()))?;
+    any_supported_type(&der)
+}
+
+fn ca_params(key: &KeyPair, now: u64) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    // Verifiers find a CA by its name. The CAs of two stores on one machine need different ones.
+    let print = hex(&Sha256::digest(key.public_key_raw()));
+    params.distinguished_name = named(&format!("minikv local CA {}", &print[..8]));
+    valid_for(&mut params, now, CA_DAYS);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}
+
+fn named(common_name: &str) -> DistinguishedName {
+    let mut name = DistinguishedName::new();
+    name.push(DnType::CommonName, common_name);
+    name
+}
+
+/// Valid since yesterday, for clients whose clock is behind.
+fn valid_for(params: &mut CertificateParams, now: u64, days: u64) {
+    let at = |seconds| {
+        let (year, month, day) = dates::civil_date(seconds);
+        date_time_ymd(year, month, day)
+    };
+    params.not_before = at(now.saturating_sub(DAY));
+    params.not_after = at(now + days * DAY);
+}
+
+/// Names and addresses under which clients can reach this server.
+pub fn names(config: &Config) -> Vec<String> {
+    let mut names: Vec<String> = ["localhost", "*.localhost", "127.0.0.1", "::1"]
+        .map(str::to_owned)
+        .into();
+    for addr in [config.s3_addr.0, config.http_addr.0] {
+        if addr.ip().is_unspecified() {
+            let host = rustix::system::uname();
+            names.extend(
+                host.nodename()
+                    .to_str()
+                    .ok()
+                    .filter(|h| is_name(h))
+                    .map(str::to_owned),
+            );
+            names.extend(own_address(addr).map(|ip| ip.to_string()));
+        } else {
+            names.push(addr.ip().to_canonical().to_string());
+        }
+    }
+    for domain in &config.domains {
+        names.push(domain.clone());
+        names.push(format!("*.{domain}"));
+    }
+    names.sort();
+    names.dedup();
+    names
+}
+
+fn is_name(text: &str) -> bool {
+    let fits = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
+    !text.is_empty() && text.chars().all(fits)
+}
+
+/// This machine's outbound address. Connecting a UDP socket consults the routing table and sends
+/// nothing.
+fn own_address(listening: SocketAddr) -> Option<IpAddr> {
+    let far = match listening.ip() {
+        IpAddr::V4(_) => "192.0.2.1:9",
+        IpAddr::V6(_) => "[2001:db8::1]:9",
+    };
+    let socket = UdpSocket::bind(SocketAddr::new(listening.ip(), 0)).ok()?;
+    socket.connect(far).ok()?;
+    let ip = socket.local_addr().ok()?.ip();
+    (!ip.is_unspecified()).then_some(ip)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    const NOW: u64 = 1_795_000_000;
+
+    /// Clients that trust the CA need no new one after a restart.
+    #[test]
+    fn ca_survives_a_restart_and_its_key_is_private() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = Authority::open(dir.path(), NOW).unwrap();
+        let pem = std::fs::read_to_string(first.ca_cert()).unwrap();
+        assert!(first.ca_cert().is_absolute() && pem.contains("BEGIN CERTIFICATE"));
+        let mode = |name: &str| {
+            let path = dir.path().join("tls").join(name);
+            std::fs::metadata(path).unwrap().permissions().mode() & 0o777
+        };
+        assert_eq!(mode("ca-key.pem"), 0o600);
+        let second = Authority::open(dir.path(), NOW + DAY).unwrap();
+        assert_eq!(std::fs::read_to_string(second.ca_cert()).unwrap(), pem);
+        let left: Vec<_> = std::fs::read_dir(dir.path().join("tls")).unwrap().collect();
+        assert_eq!(left.len(), 2, "{left:?}");
+    }
+
+    /// A damaged key is not replaced silently: clients would no longer trust the server.
+    #[test]
+    fn damaged_ca_key_is_reported_and_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("tls")).unwrap();
+        std::fs::write(dir.path().join("tls/ca-key.pem"), "damaged").unwrap();
+        let words = Authority::open(dir.path(), NOW).err().unwrap().to_string();
+        assert!(
+            words.contains("ca-key.pem") && words.contains("restore"),
+            "{words}"
+        );
+        assert_eq!(
+            std::fs::read(dir.path().join("tls/ca-key.pem")).unwrap(),
+            b"damaged"
+        );
+    }
+
+    /// Clients trust the certificate, and a new key would not match it.
+    #[test]
+    fn lost_ca_key_is_not_replaced_silently() {
+        let dir = tempfile::tempdir().unwrap();
+        let ca = Authority::open(dir.path(), NOW)
+            .unwrap()
+            .ca_cert()
+            .to_owned();
+        let pem = std::fs::read(&ca).unwrap();
+        let key = dir.path().join("tls/ca-key.pem");
+        std::fs::remove_file(&key).unwrap();
+        let words = Authority::open(dir.path(), NOW).err().unwrap().to_string();
+        assert!(
+            words.contains("ca-key.pem is missing") && words.contains("restore"),
+            "{words}"
+        );
+        assert!(!key.exists() && std::fs::read(&ca).unwrap() == pem);
+        std::fs::remove_dir_all(dir.path().join("tls")).unwrap();
+        assert!(
+            Authority::open(dir.path(), NOW).is_ok(),
+            "the suggested fix works"
+        );
+    }
+
+    /// With the certificate of a lost key next to a new key, clients could not verify the server.
+    #[test]
+    fn ca_certificate_always_matches_the_key() {
+        let [dir, other] = [(), ()].map(|()| tempfile::tempdir().unwrap());
+        let ca = Authority::open(dir.path(), NOW)
+            .unwrap()
+            .ca_cert()
+            .to_owned();
+        let key =
+            KeyPair::from_pem(&std::fs::read_to_string(dir.path().join("tls/ca-key.pem")).unwrap())
+                .unwrap();
+        let foreign = Authority::open(other.path(), NOW).unwrap();
+        let foreign = std::fs::read(foreign.ca_cert()).unwrap();
+        assert!(belongs(&std::fs::read(&ca).unwrap(), &key));
+        for wrong in [foreign, b"damaged".to_vec()] {
+            std::fs::write(&ca, wrong).unwrap();
+            Authority::open(dir.path(), NOW).unwrap();
+            assert!(belongs(&std::fs::read(&ca).unwrap(), &key));
+        }
+    }
+
+    #[test]
+    fn certificate_names_this_machine_and_its_addresses() {
+        let config = Config {
+            s3_addr: "10.1.2.3:9000".parse().unwrap(),
+            domains: vec!["s3.example.org".to_owned()],
+            ..Config::default()
+        };
+        let names = names(&config);
+        for name in [
+            "localhost",
+            "127.0.0.1",
+            "::1",
+            "10.1.2.3",
+            "s3.example.org",
+            "*.s3.example.org",
+        ] {
+            assert!(names.iter().any(|n| n == name), "{name} in {names:?}");
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Replaces the certificate while the server runs: when its files change, or when a `--tls auto`
+//! certificate is halfway to expiry.
+//!
+//! A new pair is written as two files, one after the other, so a check may find a certificate and
+//! key that do not match. In that case the old pair stays in use, the error is logged, and loading
+//! is retried at the next change.
+
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures::future::{Either, select};
+use rustls::sign::CertifiedKey;
+use tokio::sync::Notify;
+
+use super::authority::{Authority, AuthorityError, LEAF_DAYS};
+use super::current::CurrentCertificate;
+use super::pair::{Pair, PairError};
+use crate::shutdown::{Phase, Stop};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+pub enum Source {
+    Files(Pair),
+    /// The local CA, and the names for its certificates.
+    Auto(Box<Authority>, Vec<String>),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum SourceError {
+    #[error(transparent)]
+    Pair(#[from] PairError),
+    #[error(transparent)]
+    Authority(#[from] AuthorityError),
+}
+
+impl Source {
+    pub fn load(&self) -> Result<CertifiedKey, SourceError> {
+        Ok(match self {
+            Source::Files(pair) => pair.load()?,
+            Source::Auto(authority, names) => authority.issue(names, now())?,
+        })
+    }
+
+    /// Changes when `load` would return a new certificate.
+    fn version(&self) -> Version {
+        match self {
+            Source::Files(pair) => Version::Files([stamp(&pair.cert), stamp(&pair.key)]),
+            // Renewed at half its lifetime, so that it is still valid after the machine has been
+            // suspended for a month.
+            Source::Auto(..) => Version::Age(now() / (LEAF_DAYS * 86_400 / 2)),
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Version {
+    Files([Option<Stamp>; 2]),
+    Age(u64),
+}
+
+/// Changes when a file is written or replaced, or when a symlink points to another file (which is
+/// how Kubernetes replaces secrets).
+type Stamp = (SystemTime, u64, u64);
+
+fn stamp(path: &Path) -> Option<Stamp> {
+    use std::os::unix::fs::MetadataExt;
+    let meta = std::fs::metadata(path).ok()?;
+    Some((meta.modified().ok()?, meta.len(), meta.ino()))
+}
+
+pub fn now() -> u64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_secs()
+}
+
+/// A source, and the certificate that was last loaded from it.
+pub struct Watched {
+    source: Source,
+    seen: Version,
+    current: Arc<CurrentCertificate>,
+    at_once: Arc<Notify>,
+}
+
+impl Watched {
+    pub fn begin(source: Source) -> Result<Watched, SourceError> {
+        // Taken before the files are read, so that a change in between is noticed.
+        let seen = source.version();
+        let current = CurrentCertificate::new(source.load()?);
+        Ok(Watched {
+            source,
+            seen,
+            current,
+            at_once: Arc::default(),
+        })
+    }
+
+    pub fn current(&self) -> Arc<CurrentCertificate> {
+        self.current.clone()
+    }
+
+    /// Triggers a check of the source without waiting for the next interval.
+    pub fn at_once(&self) -> Arc<Notify> {
+        self.at_once.clone()
+    }
+
+    /// Runs until the server drains.
+    pub async fn keep_fresh(self, stop: Stop) {
+        self.check(CHECK_INTERVAL, stop).await;
+    }
+
+    async fn check(mut self, every: Duration, mut stop: Stop) {
+        let at_once = self.at_once.clone();
+        loop {
+            let due = tokio::time::timeout(every, at_once.notified());
+            match select(pin!(stop.reached(Phase::Draining)), pin!(due)).await {
+                Either::Left(_) => return,
+                Either::Right(_) => self.refresh(),
+            }
+        }
+    }
+
+    fn refresh(&mut self) {
+        let version = self.source.version();
+        if version == self.seen {
+            return;
+        }
+        self.seen = version;
+        match self.source.load() {
+            Ok(key) if key.cert == self.current.get().cert => {}
+            Ok(key) => {
+                self.current.replace(key);
+                tracing::info!("a new TLS certificate is in use");
+            }
+            Err(error) => {
+                tracing::error!(%error, "the new TLS certificate cannot be used; the old one stays in use");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::shutdown::stopper;
+
+    fn write_pair(dir: &Path, which: &rcgen::CertifiedKey<rcgen::KeyPair>, halves: &str) {
+        if halves.contains('c') {
+            std::fs::write(dir.join("cert.pem"), which.cert.pem()).unwrap();
+        }
+        if halves.contains('k') {
+            std::fs::write(dir.join("key.pem"), which.signing_key.serialize_pem()).unwrap();
+        }
+    }
+
+    /// Half a pair, or a file that is not PEM, changes nothing.
+    #[tokio::test]
+    async fn new_pair_is_served_and_an_invalid_one_never_is() {
+        let dir = tempfile::tempdir().unwrap();
+        let [old, new] = [(), ()]
+            .map(|()| rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap());
+        write_pair(dir.path(), &old, "ck");
+        let pair = Pair {
+            cert: dir.path().join("cert.pem"),
+            key: dir.path().join("key.pem"),
+        };
+        let watched = Watched::begin(Source::Files(pair)).unwrap();
+        let current = watched.current();
+        let (stopping, stop) = stopper();
+        tokio::spawn(watched.check(Duration::from_millis(20), stop));
+        let settle = || tokio::time::sleep(Duration::from_millis(200));
+        settle().await;
+        let shown = |which: &rcgen::CertifiedKey<_>| current.get().cert[0] == *which.cert.der();
+        write_pair(dir.path(), &new, "c");
+        settle().await;
+        assert!(shown(&old), "half a pair");
+        std::fs::write(dir.path().join("key.pem"), "-----BEGIN damaged").unwrap();
+        settle().await;
+        assert!(shown(&old), "damaged");
+        std::fs::remove_file(dir.path().join("key.pem")).unwrap();
+        settle().await;
+        assert!(shown(&old), "no key at all");
+        write_pair(dir.path(), &new, "k");
+        settle().await;
+        assert!(shown(&new));
+        assert!(stopping.stop(Duration::from_secs(5)).await);
+    }
+}

@@ -1,0 +1,73 @@
+//! Finds and creates the bucket for a caller's bare keys.
+//!
+//! Elsewhere: which bucket that is (`ops::default_bucket`).
+
+use minikv_model::auth::caller::Caller;
+use minikv_model::object::name::KV_BUCKET;
+
+use super::{Refused, Why};
+use crate::ops::{self, CreateBucketCall, DefaultBucket, OpContext, OpError};
+
+/// Lookups before giving up. Without concurrent changes, the second one finds the bucket.
+const MAX_ATTEMPTS: usize = 4;
+
+pub async fn default_bucket(ctx: &OpContext, caller: &Caller) -> Result<DefaultBucket, Refused> {
+    let found = ops::default_bucket(ctx, caller).await;
+    found.map_err(|error| match error {
+        OpError::BucketTaken { bucket } => {
+            let what = format!("your default bucket {bucket} belongs to another tenant");
+            Refused::new(Why::Denied, what).fix("specify one of your own buckets: BUCKET/KEY")
+        }
+        error => Refused::of(error, &"the default bucket"),
+    })
+}
+
+/// Creates the default bucket if necessary. A writer must do this first: a name that is still free could be taken by another
+/// tenant before the write arrives.
+pub async fn ensure_default_bucket(
+    ctx: &OpContext,
+    caller: &Caller,
+) -> Result<DefaultBucket, Refused> {
+    for _ in 0..MAX_ATTEMPTS {
+        let found = default_bucket(ctx, caller).await?;
+        if found.exists {
+            return Ok(found);
+        }
+        match create(ctx, caller, &found.name).await {
+            // If another request created it first, the next lookup shows whose it is.
+            Ok(()) | Err(OpError::BucketTaken { .. }) => {}
+            Err(error) => return Err(not_created(error, &found.name)),
+        }
+    }
+    let what = "the default bucket was created and deleted concurrently; try again";
+    Err(Refused::new(Why::NotDone, what))
+}
+
+/// Creates `kv` for a write that names it, unless that would take the name from root.
+pub(super) async fn create_kv(ctx: &OpContext, caller: &Caller) -> Result<(), Refused> {
+    if !ops::defaults_to_kv(caller) {
+        let what = format!(
+            "bucket {KV_BUCKET} does not exist, and only the default tenant creates it implicitly"
+        );
+        let fix = format!("minikv bucket create {KV_BUCKET}, or use another bucket");
+        return Err(Refused::new(Why::NoSuchBucket, what).fix(fix));
+    }
+    let created = create(ctx, caller, KV_BUCKET).await;
+    created.map_err(|error| not_created(error, KV_BUCKET))
+}
+
+async fn create(ctx: &OpContext, caller: &Caller, name: &str) -> Result<(), OpError> {
+    let call = CreateBucketCall {
+        name: name.to_owned(),
+        ..CreateBucketCall::default()
+    };
+    match ops::create_bucket(ctx, caller, call).await {
+        Ok(_) | Err(OpError::BucketOwned { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+fn not_created(error: OpError, name: &str) -> Refused {
+    let what = format!("bucket {name}, which does not exist yet");
+    Refused::of(error, &what).fix(format!("minikv bucket create {name}"))
+}

@@ -1,0 +1,38 @@
+//! The key-value API's operations, independent of the protocol.
+//!
+//! ```text
+//!   http/kv ─┐
+//!            ├─> kv: plain requests and responses, errors classified for clients ──> ops: the same operations as S3's
+//!   grpc ────┘
+//! ```
+//! Always true:
+//! * the key `BUCKET/KEY` is the S3 object of that name, and each API sees the other's writes
+//!   immediately;
+//! * a revision identifies one write of a key and increases with every write, even across deletes;
+//! * an error says whether anything was changed.
+//!
+//! Elsewhere: authentication (`http/kv`), authorization (`ops/door`).
+
+mod default_bucket;
+mod error;
+mod name;
+mod range;
+mod read;
+mod several;
+mod transact;
+mod ttl;
+mod watch;
+mod write;
+
+pub use default_bucket::{default_bucket, ensure_default_bucket};
+pub use error::{Current, Refused, Why};
+pub use name::KeyName;
+pub use range::{Item, Page, Range, range};
+pub use read::{Found, Get, Head, get, head};
+pub use several::{MAX_KEYS, Unread, several};
+pub use transact::{Change, Check, Failed, MAX_BATCH, Outcome, Write, batch, transact};
+pub use ttl::{parse_ttl, ttl_of_ms};
+pub use watch::{Event, EventKind, Events, NOW, Watch};
+pub use write::{Delete, Put, Renew, Replaces, delete, put, renew};
+
+pub use crate::store::Revision;

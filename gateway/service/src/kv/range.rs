@@ -1,0 +1,95 @@
+//! Lists a bucket's keys in sorted order, across all groups.
+
+use bytes::Bytes;
+use minikv_model::auth::caller::{Caller, Said};
+use minikv_model::object::listing::MAX_PAGE;
+
+use super::{KeyName, Refused};
+use crate::ops::{self, Begin, OpContext, OpError, RangeLine, RangeObjects};
+use crate::store::Revision;
+use crate::tenancy::bucket::BucketRef;
+
+/// The default page size.
+const USUAL_PAGE: u32 = 100;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Range {
+    pub bucket: String,
+    /// Only keys with this prefix.
+    pub prefix: String,
+    /// Start of the key range (inclusive).
+    pub start: String,
+    /// End of the key range (exclusive).
+    pub end: Option<String>,
+    /// `next` from the previous page. If set, `start` is ignored.
+    pub next: Option<String>,
+    /// 1 to 1000.
+    pub limit: Option<u32>,
+    pub with_values: bool,
+}
+
+/// The current state of a key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Item {
+    pub name: KeyName,
+    pub revision: Revision,
+    pub size: u64,
+    /// `None` if the value was not requested, or is too large for a multi-key response (over 1
+    /// MiB).
+    pub value: Option<Bytes>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Page {
+    pub items: Vec<Item>,
+    /// The token for the next page. `None` on the last page.
+    pub next: Option<String>,
+    /// Only on the first page: a `Watch` token for the changes that the pages may be missing.
+    pub watch: Option<String>,
+}
+
+pub async fn range(ctx: &OpContext, caller: &Caller, range: Range) -> Result<Page, Refused> {
+    let limit = range.limit.unwrap_or(USUAL_PAGE);
+    if !(1..=MAX_PAGE).contains(&limit) {
+        let what = format!("limit must be between 1 and {MAX_PAGE}, but is {limit}");
+        return Err(Refused::invalid(what).fix(format!("limit={MAX_PAGE}")));
+    }
+    let caller = &caller.saying(Said {
+        query: vec![
+            ("prefix", range.prefix.clone()),
+            ("max-keys", limit.to_string()),
+        ],
+        ..Said::default()
+    });
+    let request = RangeObjects {
+        bucket: BucketRef::named(&range.bucket),
+        prefix: range.prefix,
+        begin: match range.next {
+            Some(token) => Begin::Token(token),
+            None => Begin::At(range.start),
+        },
+        end: range.end,
+        max: limit,
+        with_values: range.with_values,
+    };
+    let reply = ops::range_objects(ctx, caller, request).await;
+    let reply = reply.map_err(|error| match error {
+        OpError::Token => Refused::invalid("`next` does not belong to this range")
+            .fix("send it with the same bucket and prefix as the page that returned it"),
+        error => Refused::of(error, &format_args!("bucket {}", range.bucket)),
+    })?;
+    let item = |line: RangeLine| Item {
+        name: KeyName {
+            bucket: range.bucket.clone(),
+            key: line.key,
+        },
+        revision: line.revision,
+        size: line.size,
+        value: line.value,
+    };
+    Ok(Page {
+        items: reply.lines.into_iter().map(item).collect(),
+        next: reply.next,
+        watch: reply.watch.map(|token| token.to_string()),
+    })
+}

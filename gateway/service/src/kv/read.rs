@@ -1,0 +1,136 @@
+//! Reading one key.
+
+use bytes::Bytes;
+use minikv_model::auth::caller::{Caller, Said};
+use minikv_model::object::conditions::{IfRange, ReadConditions};
+use minikv_model::object::get_plan::{AskedRange, GetPlan};
+use minikv_model::object::record::ContentHeaders;
+
+use super::{Current, KeyName, Refused, Why};
+use crate::ops::{self, GetObject, ObjectHead, OpContext, OpError, Validator};
+use crate::store::{Content, Revision};
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Get {
+    pub name: KeyName,
+    /// These conditions compare the revision as the ETag.
+    pub conditions: ReadConditions,
+    pub range: Option<AskedRange>,
+    pub if_range: Option<IfRange>,
+}
+
+impl Get {
+    /// Without conditions.
+    pub fn whole(name: KeyName) -> Get {
+        Get {
+            name,
+            conditions: ReadConditions::default(),
+            range: None,
+            if_range: None,
+        }
+    }
+
+    fn call(self) -> GetObject {
+        GetObject {
+            bucket: self.name.bucket(),
+            key: self.name.key,
+            validator: Validator::Revision,
+            conditions: self.conditions,
+            range: self.range,
+            if_range: self.if_range,
+            ..GetObject::default()
+        }
+    }
+}
+
+/// A key's metadata.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Head {
+    pub revision: Revision,
+    /// The size of the whole value.
+    pub size: u64,
+    /// Ms since 1970.
+    pub modified_ms: u64,
+    /// The headers that were sent with the value.
+    pub headers: ContentHeaders,
+    /// The requested byte range.
+    pub plan: GetPlan,
+}
+
+impl Head {
+    fn of(head: ObjectHead) -> Head {
+        Head {
+            revision: head.revision,
+            size: head.size,
+            modified_ms: head.modified_ms,
+            headers: head.record.headers,
+            plan: head.plan,
+        }
+    }
+}
+
+pub struct Found {
+    pub head: Head,
+    /// The bytes of `head.plan`.
+    pub content: Content,
+}
+
+impl Found {
+    /// Reads the bytes into memory.
+    pub async fn collect(self, name: &KeyName) -> Result<Bytes, Refused> {
+        let read = self.content.collect().await;
+        read.map_err(|error| Refused::of(OpError::reading(error, &name.bucket, &name.key), name))
+    }
+}
+
+pub async fn get(ctx: &OpContext, caller: &Caller, get: Get) -> Result<Found, Refused> {
+    let caller = &caller.saying(Said::default());
+    let name = get.name.clone();
+    match ops::get_object(ctx, caller, get.call()).await {
+        Ok(reply) => Ok(Found {
+            head: Head::of(reply.head),
+            content: reply.content,
+        }),
+        Err(error) => Err(refused(ctx, caller, &name, error).await),
+    }
+}
+
+/// As `get`, without the bytes.
+pub async fn head(ctx: &OpContext, caller: &Caller, get: Get) -> Result<Head, Refused> {
+    let caller = &caller.saying(Said::default());
+    let name = get.name.clone();
+    match ops::head_object(ctx, caller, get.call()).await {
+        Ok(head) => Ok(Head::of(head)),
+        Err(error) => Err(refused(ctx, caller, &name, error).await),
+    }
+}
+
+async fn refused(ctx: &OpContext, caller: &Caller, name: &KeyName, error: OpError) -> Refused {
+    match error {
+        OpError::NotModified { etag, .. } => match Revision::parse(&etag) {
+            Some(revision) => {
+                let what = format!("{name} still has revision {revision}");
+                Refused::new(Why::NotModified(revision), what)
+            }
+            None => Refused::condition(name, Current::NotTold),
+        },
+        OpError::Precondition { .. } => failed_condition(ctx, caller, name).await,
+        error => Refused::of(error, name),
+    }
+}
+
+/// Builds the error for a failed condition, including the key's current state.
+pub(super) async fn failed_condition(ctx: &OpContext, caller: &Caller, name: &KeyName) -> Refused {
+    // Boxed because this path is rare.
+    let now = Box::pin(ops::head_object(
+        ctx,
+        caller,
+        Get::whole(name.clone()).call(),
+    ));
+    let current = match now.await {
+        Ok(head) => Current::Revision(head.revision),
+        Err(OpError::NoSuchKey { .. }) => Current::Absent,
+        Err(_) => Current::NotTold,
+    };
+    Refused::condition(name, current)
+}

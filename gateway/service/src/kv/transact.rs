@@ -1,0 +1,196 @@
+//! Writes several keys in one call, atomically (`transact`) or independently (`batch`).
+//!
+//! Always true:
+//! * writes to the same key in a batch are applied in request order;
+//! * an error identifies the item that caused it, if a single item did.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use minikv_model::auth::caller::{Caller, Said};
+use minikv_model::object::name::KV_BUCKET;
+use minikv_model::object::record::ContentHeaders;
+
+use super::default_bucket::create_kv;
+use super::read::failed_condition;
+use super::{Delete, KeyName, Put, Refused, Replaces, Why, delete, put};
+use crate::ops::{
+    self, Item, KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, OpContext, OpError, Transact,
+};
+use crate::store::Revision;
+
+/// Maximum writes per batch.
+pub const MAX_BATCH: usize = 1_000;
+/// Concurrent keys per batch: enough to share fsyncs, but few enough not to starve other calls.
+const AT_ONCE: usize = 64;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Check {
+    pub name: KeyName,
+    pub must: KeyMust,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Write {
+    pub name: KeyName,
+    pub change: Change,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Change {
+    Put {
+        value: Bytes,
+        /// Stored with the value.
+        headers: ContentHeaders,
+        /// As in `Put`.
+        ttl: Option<Duration>,
+    },
+    Delete,
+}
+
+impl Write {
+    /// The write as a standalone put. `None` for a delete.
+    fn put(&self) -> Option<Put> {
+        let Change::Put {
+            value,
+            headers,
+            ttl,
+        } = &self.change
+        else {
+            return None;
+        };
+        Some(Put {
+            headers: headers.clone(),
+            ttl: *ttl,
+            ..Put::of_value(self.name.clone(), value.clone())
+        })
+    }
+}
+
+/// Why a transaction failed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Failed {
+    /// `None` if no single item caused the failure.
+    pub item: Option<Item>,
+    pub refused: Refused,
+}
+
+/// Applies all writes if all checks pass, and otherwise none. Returns the revision of each write in
+/// order, or `None` for a delete that left no marker.
+pub async fn transact(
+    ctx: &OpContext,
+    caller: &Caller,
+    checks: &[Check],
+    writes: &[Write],
+) -> Result<Vec<Option<Revision>>, Failed> {
+    if checks.len() + writes.len() > MAX_ITEMS {
+        let what = format!("a transaction can have at most {MAX_ITEMS} checks and writes");
+        let refused =
+            Refused::new(Why::TooLarge, what).fix("use _batch for up to 1000 independent writes");
+        return Err(Failed {
+            item: None,
+            refused,
+        });
+    }
+    let caller = &caller.saying(Said::default());
+    let request = || Transact {
+        checks: checks.iter().map(key_check).collect(),
+        writes: writes.iter().map(key_write).collect(),
+    };
+    let mut done = ops::transact(ctx, caller, request()).await;
+    let is_missing =
+        |error: &OpError| matches!(error, OpError::NoSuchBucket { bucket } if bucket == KV_BUCKET);
+    let puts_there =
+        |write: &Write| write.name.bucket == KV_BUCKET && write.change != Change::Delete;
+    if done.as_ref().is_err_and(|failed| is_missing(&failed.error)) && writes.iter().any(puts_there)
+    {
+        let made = Box::pin(create_kv(ctx, caller)).await;
+        made.map_err(|refused| Failed {
+            item: None,
+            refused,
+        })?;
+        done = ops::transact(ctx, caller, request()).await;
+    }
+    let failed = match done {
+        Ok(revisions) => return Ok(revisions),
+        Err(failed) => failed,
+    };
+    let name = match failed.item {
+        Some(Item::Check(number)) => checks.get(number).map(|check| &check.name),
+        Some(Item::Write(number)) => writes.get(number).map(|write| &write.name),
+        None => None,
+    };
+    let refused = match (name, failed.error) {
+        (Some(name), OpError::Precondition { .. }) => failed_condition(ctx, caller, name).await,
+        (Some(name), error) => Refused::of(error, name),
+        (None, error) => Refused::of(error, &"one of these keys"),
+    };
+    Err(Failed {
+        item: failed.item,
+        refused,
+    })
+}
+
+fn key_check(check: &Check) -> KeyCheck {
+    KeyCheck {
+        bucket: check.name.bucket(),
+        key: check.name.key.clone(),
+        must: check.must,
+    }
+}
+
+fn key_write(write: &Write) -> KeyWrite {
+    match write.put() {
+        Some(put) => KeyWrite::Put(Box::new(put.call())),
+        None => KeyWrite::Delete {
+            bucket: write.name.bucket(),
+            key: write.name.key.clone(),
+        },
+    }
+}
+
+/// The revision that a write created. `None` if it deleted a key.
+pub type Outcome = Result<Option<Revision>, Refused>;
+
+/// Applies each write independently, so some may fail. Outcomes are in the order of the writes.
+pub async fn batch(
+    ctx: &OpContext,
+    caller: &Caller,
+    writes: &[Write],
+) -> Result<Vec<Outcome>, Refused> {
+    if writes.len() > MAX_BATCH {
+        let what = format!("a batch can have at most {MAX_BATCH} writes");
+        return Err(Refused::new(Why::TooLarge, what).fix("send several batches"));
+    }
+    let mut of_key: BTreeMap<&KeyName, Vec<usize>> = BTreeMap::new();
+    for (number, write) in writes.iter().enumerate() {
+        of_key.entry(&write.name).or_default().push(number);
+    }
+    let keys = of_key.into_values().map(|numbers| async move {
+        let mut outcomes = Vec::with_capacity(numbers.len());
+        for number in numbers {
+            outcomes.push((number, one(ctx, caller, &writes[number]).await));
+        }
+        outcomes
+    });
+    let done: Vec<Vec<(usize, Outcome)>> =
+        stream::iter(keys).buffer_unordered(AT_ONCE).collect().await;
+    let mut outcomes: Vec<(usize, Outcome)> = done.into_iter().flatten().collect();
+    outcomes.sort_by_key(|(number, _)| *number);
+    Ok(outcomes.into_iter().map(|(_, outcome)| outcome).collect())
+}
+
+async fn one(ctx: &OpContext, caller: &Caller, write: &Write) -> Outcome {
+    match write.put() {
+        Some(new) => put(ctx, caller, new).await.map(Some),
+        None => {
+            let gone = Delete {
+                name: write.name.clone(),
+                replaces: Replaces::Anything,
+            };
+            delete(ctx, caller, gone).await
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Streams key changes.
+//!
+//! ```text
+//!   range ──> items, `watch` ──> events, each with a token ──> the connection breaks ──> resume after the last token
+//! ```
+//! Always true:
+//! * a key's events arrive in order, each at least once;
+//! * `previous` is the revision of the preceding event, or absent if that event deleted the key
+//!   permanently. A client that sees any other value has missed an event;
+//! * a delete marker deletes the key, and removing the marker writes it again with its old
+//!   revision. Changes that do not affect the value (tags, locks, noncurrent versions) produce no
+//!   event.
+
+use minikv_model::auth::caller::{Caller, Said};
+
+use super::{KeyName, Refused};
+use crate::ops::{
+    self, Changes, ObjectChange, ObjectWatch, OpContext, OpError, WatchObjects, WatchToken,
+};
+use crate::store::{ChangeCause, ChangeKind, Revision};
+use crate::tenancy::bucket::BucketRef;
+
+/// A special token that requests only future changes.
+pub const NOW: &str = "now";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum EventKind {
+    Put,
+    Delete,
+    /// Deleted by its time to live or by a lifecycle rule.
+    Expire,
+}
+
+impl EventKind {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            EventKind::Put => "put",
+            EventKind::Delete => "delete",
+            EventKind::Expire => "expire",
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Event {
+    pub kind: EventKind,
+    pub name: KeyName,
+    /// The revision of this change. Deletes have one too.
+    pub revision: Revision,
+    /// `None` if the key did not exist.
+    pub previous: Option<Revision>,
+    /// The token to resume from after this event.
+    pub token: String,
+}
+
+/// The next page of events.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Events {
+    /// Empty if only the token has advanced.
+    pub events: Vec<Event>,
+    /// The position after all of these events.
+    pub token: String,
+}
+
+/// A reader of events.
+pub struct Watch {
+    bucket: String,
+    watch: ObjectWatch,
+}
+
+impl Watch {
+    /// `token` comes from a range or an event, or is `NOW`. Fails with `Why::TooOld` if the events
+    /// after it are no longer retained.
+    pub async fn begin(
+        ctx: &OpContext,
+        caller: &Caller,
+        bucket: String,
+        prefix: String,
+        token: &str,
+    ) -> Result<Watch, Refused> {
+        let no_token = || {
+            let what = "`watch` is not a valid token";
+            Refused::invalid(what).fix(format!("use the token from a key listing, or watch={NOW}"))
+        };
+        let after = match token {
+            NOW => None,
+            token => Some(WatchToken::parse(token).ok_or_else(no_token)?),
+        };
+        let caller = &caller.saying(Said {
+            query: vec![("prefix", prefix.clone())],
+            ..Said::default()
+        });
+        let request = WatchObjects {
+            bucket: BucketRef::named(&bucket),
+            prefix,
+            after,
+        };
+        match ops::watch_objects(ctx, caller, request).await {
+            Ok(watch) => Ok(Watch { bucket, watch }),
+            Err(error) => Err(refused(error, &bucket)),
+        }
+    }
+
+    /// The first page is returned immediately, later ones when there are events or after 10 s
+    /// without any. `None` means that the server is shutting down or the caller's key is no longer
+    /// valid; start a new watch with the last token.
+    pub async fn next(&mut self, ctx: &OpContext) -> Result<Option<Events>, Refused> {
+        let next = self.watch.next(ctx).await;
+        let next = next.map_err(|error| refused(error, &self.bucket))?;
+        Ok(next.map(|Changes { changes, token, .. }| Events {
+            events: changes
+                .into_iter()
+                .filter_map(|change| event(&self.bucket, change))
+                .collect(),
+            token: token.to_string(),
+        }))
+    }
+}
+
+fn refused(error: OpError, bucket: &str) -> Refused {
+    Refused::of(error, &format_args!("bucket {bucket}"))
+}
+
+/// `None` if the value did not change.
+fn event(bucket: &str, found: ObjectChange) -> Option<Event> {
+    let ObjectChange {
+        change,
+        is_there,
+        token,
+        ..
+    } = found;
+    match change.kind {
+        ChangeKind::Tags | ChangeKind::Lock => return None,
+        ChangeKind::RemoveVersion if change.before == change.after => return None,
+        _ => {}
+    }
+    Some(Event {
+        kind: match (is_there, change.cause) {
+            (true, _) => EventKind::Put,
+            (false, ChangeCause::Expiry) => EventKind::Expire,
+            (false, _) => EventKind::Delete,
+        },
+        name: KeyName {
+            bucket: bucket.to_owned(),
+            key: String::from_utf8_lossy(&change.key).into_owned(),
+        },
+        revision: change.after.unwrap_or(change.revision),
+        previous: change.before,
+        token: token.to_string(),
+    })
+}

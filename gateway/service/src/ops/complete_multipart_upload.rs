@@ -1,0 +1,275 @@
+//! CompleteMultipartUpload: the listed parts become the object.
+//!
+//! The upload has a counter that increases with each part. The parts are read at one counter value
+//! and the client's list is validated against them. The core completes the upload only if the
+//! counter is unchanged; otherwise the operation starts over. A client that missed the response can
+//! resend the same list and gets the same response.
+
+use minikv_model::auth::caller::Caller;
+use minikv_model::object::checksum::Checksum;
+use minikv_model::object::complete_plan::{
+    self, CompletePlan, ListedPart, StoredPart, WholeClaims,
+};
+use minikv_model::object::compression::Compression;
+use minikv_model::object::encryption::Guard;
+use minikv_model::object::encryption::keys::CustomerKey;
+use minikv_model::object::etag;
+use minikv_model::object::name::ObjectKey;
+use minikv_model::object::record::ObjectRecord;
+
+use crate::ops::door::{self, Opened, UploadAccess};
+use crate::ops::upload_part::{OpenUpload, find_upload};
+use crate::ops::version::part_record;
+use crate::ops::{OpContext, OpError, VersionName, encryption, lifecycle};
+use crate::store::{
+    Completed, Conditions, KvError, Lock, NewVersion, Part, UploadId, VersionSelector, Written,
+};
+use crate::tenancy::bucket::BucketRef;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct CompleteMultipartUpload {
+    pub bucket: BucketRef,
+    pub key: String,
+    pub upload: String,
+    /// The parts, in ascending order.
+    pub parts: Vec<ListedPart>,
+    /// Applies to the whole object.
+    pub claims: WholeClaims,
+    /// The client's key for an SSE-C upload. It is optional, but a wrong key is rejected.
+    pub customer_key: Option<CustomerKey>,
+    /// Checked when the write is applied.
+    pub conditions: Conditions,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CompleteReply {
+    /// With `-N`, without quotes.
+    pub etag: String,
+    /// Checksum of the whole object.
+    pub checksum: Option<Checksum>,
+    /// How it is encrypted, if it is.
+    pub guard: Option<Guard>,
+    /// `None` if the bucket has never had versioning.
+    pub version: Option<VersionName>,
+    /// `x-amz-expiration`: when a lifecycle rule deletes it.
+    pub expiration: Option<String>,
+}
+
+pub async fn complete_multipart_upload(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: CompleteMultipartUpload,
+) -> Result<CompleteReply, OpError> {
+    let access =
+        door::open_completion(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
+    let key = ObjectKey::new(request.key.as_str())?;
+    complete_plan::check_order(&request.parts)?;
+    let bucket = match access {
+        UploadAccess::Write(bucket) => bucket,
+        UploadAccess::Ended(bucket) => return completed_before(&bucket, &key, &request).await,
+    };
+    let upload = match find_upload(&bucket, &key, &request.upload).await {
+        Err(OpError::NoSuchUpload { .. }) => {
+            return completed_before(&bucket, &key, &request).await;
+        }
+        found => found?,
+    };
+    if upload.record.object.guard() == Some(&Guard::Customer) {
+        encryption::check_customer_keys_allowed(&bucket)?;
+    }
+    if let Some(customer_key) = &request.customer_key {
+        encryption::of_upload(
+            ctx,
+            &bucket,
+            &key,
+            &upload.record.object,
+            Some(customer_key),
+        )?;
+    }
+    for _ in 0..16 {
+        match attempt(ctx, &bucket, &key, &upload, &request).await? {
+            Some(reply) => return Ok(reply),
+            None => continue,
+        }
+    }
+    Err(OpError::Unavailable(
+        "cannot complete the upload because its parts keep changing".to_owned(),
+    ))
+}
+
+/// Returns `None` if parts arrived in the meantime.
+async fn attempt(
+    ctx: &OpContext,
+    bucket: &Opened<'_>,
+    key: &ObjectKey,
+    upload: &OpenUpload,
+    request: &CompleteMultipartUpload,
+) -> Result<Option<CompleteReply>, OpError> {
+    let OpenUpload { id, record, .. } = upload;
+    let failed = |error| OpError::kv(error, &bucket.name, key.as_str()).of_upload(&request.upload);
+    let parts = bucket
+        .store()
+        .all_parts(bucket, key.as_str().as_bytes(), *id)
+        .await
+        .map_err(failed)?;
+    let stored: Vec<StoredPart> = parts
+        .parts
+        .into_iter()
+        .map(stored_part)
+        .collect::<Result<_, _>>()?;
+    let plan = complete_plan::complete(
+        &request.parts,
+        &stored,
+        (record.algorithm, record.kind),
+        &request.claims,
+    )?;
+
+    let CompletePlan {
+        etag,
+        size,
+        stored,
+        checksum,
+        numbers,
+        packed,
+    } = plan;
+    let packed = packed.then_some(Compression {
+        codec: None,
+        plain: size,
+    });
+    let mut object = ObjectRecord {
+        checksum: checksum.clone(),
+        ..record.object.clone()
+    };
+    if let Some(encryption) = &mut object.encryption {
+        encryption.plain = size;
+    }
+    object.compression = packed;
+    let guard = object.guard().cloned();
+    let new = NewVersion {
+        etag: etag.clone(),
+        size: stored,
+        meta: object.encode(),
+        tags: record.acl.encode_with(&record.tags),
+        // The core keeps the lock with the upload.
+        lock: Lock::default(),
+        ttl: None,
+    };
+    let conditions = request.conditions.clone();
+    let kv = bucket.store().kv();
+    let done = kv
+        .complete_upload(
+            bucket,
+            key.to_bytes(),
+            *id,
+            parts.counter,
+            &numbers,
+            new,
+            conditions,
+        )
+        .await;
+    Ok(match done.map_err(failed)? {
+        // A concurrent request completed it with a different part list.
+        Completed::Done { etag: then, .. } if then != etag => {
+            let upload = request.upload.clone();
+            return Err(OpError::NoSuchUpload { upload });
+        }
+        Completed::Done { written, .. } => Some(CompleteReply {
+            etag,
+            checksum,
+            guard,
+            version: VersionName::written(bucket, &written),
+            expiration: lifecycle::expiration(
+                ctx,
+                bucket,
+                key.as_str().as_bytes(),
+                &record.tags,
+                size,
+                written.modified_ms,
+            ),
+        }),
+        Completed::PartsChanged => None,
+    })
+}
+
+fn stored_part(part: Part) -> Result<StoredPart, OpError> {
+    let Part {
+        number,
+        etag,
+        size,
+        meta,
+        ..
+    } = part;
+    Ok(StoredPart {
+        number,
+        etag,
+        stored: size,
+        record: part_record(number, &meta)?,
+    })
+}
+
+/// Handles an upload that is not open. If it was completed with the same part list, repeats that
+/// response.
+async fn completed_before(
+    bucket: &Opened<'_>,
+    key: &ObjectKey,
+    request: &CompleteMultipartUpload,
+) -> Result<CompleteReply, OpError> {
+    let none = || OpError::NoSuchUpload {
+        upload: request.upload.clone(),
+    };
+    let upload = UploadId::parse(&request.upload).ok_or_else(none)?;
+    let etags = request.parts.iter().map(|part| etag::unquoted(&part.etag));
+    let etag = etag::multipart_etag(etags).ok_or_else(none)?;
+    let numbers: Vec<u32> = request.parts.iter().map(|part| part.number).collect();
+    let new = NewVersion {
+        etag: etag.clone(),
+        ..NewVersion::default()
+    };
+    let kv = bucket.store().kv();
+    let done = kv
+        .complete_upload(
+            bucket,
+            key.to_bytes(),
+            upload,
+            0,
+            &numbers,
+            new,
+            Conditions::default(),
+        )
+        .await;
+    let written = match done {
+        Ok(Completed::Done {
+            written,
+            etag: then,
+            ..
+        }) if then == etag => written,
+        // It was completed with a different part list, or aborted.
+        Ok(Completed::Done { .. } | Completed::PartsChanged) => return Err(none()),
+        Err(error @ KvError::Refused(_)) => {
+            return Err(OpError::kv(error, &bucket.name, key.as_str()).of_upload(&request.upload));
+        }
+        Err(error) => return Err(OpError::kv(error, &bucket.name, key.as_str())),
+    };
+    let record = record_then(bucket, key, &written, &etag).await;
+    Ok(CompleteReply {
+        etag,
+        guard: record.as_ref().and_then(ObjectRecord::guard).cloned(),
+        checksum: record.and_then(|record| record.checksum),
+        version: VersionName::written(bucket, &written),
+        expiration: None,
+    })
+}
+
+/// The record of a version, if it still exists.
+async fn record_then(
+    bucket: &Opened<'_>,
+    key: &ObjectKey,
+    written: &Written,
+    etag: &str,
+) -> Option<ObjectRecord> {
+    let which = VersionSelector::Id(written.id);
+    let name = key.as_str().as_bytes();
+    let version = bucket.store().version(bucket, name, &which).await.ok()??;
+    let record = ObjectRecord::decode(&version.new.meta).ok()?;
+    Some(record).filter(|_| version.new.etag == etag)
+}

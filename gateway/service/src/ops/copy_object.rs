@@ -1,0 +1,376 @@
+//! CopyObject: a version of one key becomes the newest version of another key, or of the same key.
+//!
+//! If source and target are in the same shard (always true for a copy onto itself), the core shares
+//! the chunks and no data moves. Otherwise the data is read, verified and rewritten. Encrypted data
+//! is shared only if the master key is the same. The data key is then rewrapped with the newest
+//! version of the master key, so copying an object onto itself picks up a key rotation.
+
+use bytes::Bytes;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::permit::Action;
+use minikv_model::object::acl;
+use minikv_model::object::checksum::Algorithm;
+use minikv_model::object::conditions::{ReadConditions, Verdict};
+use minikv_model::object::copy_plan::{self, Directive};
+use minikv_model::object::encryption::keys::CustomerKey;
+use minikv_model::object::encryption::{Asked, Guard};
+use minikv_model::object::name::ObjectKey;
+use minikv_model::object::record::ObjectRecord;
+use minikv_model::object::replica::without_mark_tag;
+use minikv_model::object::requester::WriteMethod;
+use minikv_model::object::tags::Tags;
+
+use crate::ops::door::Opened;
+use crate::ops::encryption::{self, Guarded};
+use crate::ops::error::while_replaced;
+use crate::ops::new_object::{self, NewObject, Wanted};
+use crate::ops::object_lock::check_lock;
+use crate::ops::reading::Readable;
+use crate::ops::version::{Named, VersionAccess, record_of, tags_of};
+use crate::ops::{OpContext, OpError, VersionName, lifecycle};
+use crate::store::{
+    Coding, Conditions, Content, Hashing, KvError, Lock, NewVersion, Refusal, Taken, Version,
+    Written,
+};
+use crate::tenancy::bucket::BucketRef;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct CopySource {
+    pub bucket: BucketRef,
+    pub key: String,
+    /// None: the newest version.
+    pub version: Option<String>,
+    /// `x-amz-copy-source-if-…`.
+    pub conditions: ReadConditions,
+    /// The client's key, if the source is encrypted with SSE-C.
+    pub customer_key: Option<CustomerKey>,
+}
+
+pub struct CopyObject {
+    pub source: CopySource,
+    pub bucket: BucketRef,
+    pub key: String,
+    /// Whether headers and metadata come from the source or the request.
+    pub directive: Directive,
+    /// Headers and metadata, when they are replaced.
+    pub record: ObjectRecord,
+    /// None: the copy has the tags of its source.
+    pub tags: Option<Tags>,
+    /// The copy's ACL. The source's is not copied.
+    pub acl: acl::Asked,
+    /// The copy's lock. The source's is not copied.
+    pub lock: Lock,
+    /// The copy's encryption. The source's is not copied.
+    pub encryption: Asked,
+    /// `x-amz-checksum-algorithm`: the copy gets a checksum of this algorithm.
+    pub algorithm: Option<Algorithm>,
+    /// On the target, checked when the write is applied.
+    pub conditions: Conditions,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CopyReply {
+    /// Without quotes.
+    pub etag: String,
+    /// Ms since 1970.
+    pub modified_ms: u64,
+    /// With its checksum.
+    pub record: ObjectRecord,
+    /// How it is encrypted, if it is.
+    pub guard: Option<Guard>,
+    /// `None` if the target bucket has never had versioning.
+    pub version: Option<VersionName>,
+    /// `None` if the source bucket has never had versioning.
+    pub source_version: Option<VersionName>,
+    /// `x-amz-expiration` of the copy.
+    pub expiration: Option<String>,
+}
+
+pub async fn copy_object(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: CopyObject,
+) -> Result<CopyReply, OpError> {
+    // `x-amz-tagging` has no effect unless the tags are replaced.
+    let tags = request.tags.iter().flat_map(Tags::iter);
+    let caller = &caller.tagging(tags).writing_by(WriteMethod::Copy);
+    let new = open_target(ctx, caller, &request, None).await?;
+    check_lock(&new.bucket, &request.lock)?;
+    let key = ObjectKey::new(request.key.as_str())?;
+    let source = permit_source(&new.bucket, &request.source).await?;
+    while_replaced(|| attempt((ctx, caller), &request, &source, (&new, &key))).await
+}
+
+/// `copied`: the tags of the source, if the copy gets them.
+async fn open_target<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    request: &CopyObject,
+    copied: Option<&Tags>,
+) -> Result<NewObject<'a>, OpError> {
+    let none = Tags::default();
+    let wanted = Wanted {
+        bucket: &request.bucket,
+        key: &request.key,
+        tags: request.tags.as_ref().or(copied).unwrap_or(&none),
+        lock: &request.lock,
+        acl: &request.acl,
+        expires: false,
+    };
+    new_object::open(ctx, caller, wanted).await
+}
+
+async fn attempt(
+    (ctx, caller): (&OpContext, &Caller),
+    request: &CopyObject,
+    source_access: &VersionAccess<'_>,
+    (new, key): (&NewObject<'_>, &ObjectKey),
+) -> Result<CopyReply, OpError> {
+    let source_bucket = &source_access.bucket;
+    let (source, of_source) = find_source(ctx, source_access, &request.source).await?;
+    let copied = match &request.tags {
+        None if !source.new.tags.is_empty() => without_mark_tag(&tags_of(source_bucket, &source)?),
+        _ => Tags::default(),
+    };
+    // Copying tags requires permission to read them on the source and to set them on the target.
+    let tagged;
+    let new = match copied.is_empty() {
+        true => new,
+        false => {
+            let read = match request.source.version {
+                None => Action::GetObjectTagging,
+                Some(_) => Action::GetObjectVersionTagging,
+            };
+            source_bucket.also(read, &request.source.key, &copied)?;
+            tagged = open_target(ctx, caller, request, Some(&copied)).await?;
+            &tagged
+        }
+    };
+    let bucket = &new.bucket;
+    let guarded = encryption::guard(ctx, bucket, key, &request.encryption)?;
+    let same_object = source_bucket.id == bucket.id
+        && source.key == key.as_str().as_bytes()
+        && request.source.version.is_none();
+    let asked = ObjectRecord {
+        owner: new.owner.clone(),
+        ..request.record.clone()
+    };
+    let mut record = copy_plan::record_of_copy(
+        of_source.clone(),
+        of_source.size(source.new.size),
+        request.directive,
+        asked,
+        same_object,
+        request.encryption.is_said(),
+    )?;
+    let tags = request.tags.as_ref().unwrap_or(&copied);
+    let target = Target {
+        bucket,
+        key,
+        tags: new.acl.encode_with(tags),
+        lock: request.lock,
+        conditions: request.conditions.clone(),
+    };
+    let another = request
+        .algorithm
+        .filter(|a| record.checksum.as_ref().is_none_or(|c| c.algorithm != *a));
+    let may_share = match (&of_source.encryption, &guarded) {
+        (None, None) => true,
+        (Some(sealed), Some(guarded)) => {
+            let (old_key, new_key) = (&request.source.customer_key, request.encryption.customer());
+            let from = (&source, &**sealed);
+            record.encryption =
+                encryption::rewrap(ctx, from, old_key.as_ref(), (bucket, key), guarded, new_key)?;
+            record.encryption.is_some()
+        }
+        _ => false,
+    };
+    let shared = match another {
+        None if may_share => share(&source, &target, &record).await?,
+        _ => None,
+    };
+    let (etag, written) = match shared {
+        Some(written) => (source.new.etag.clone(), written),
+        None => {
+            let whole = 0..of_source.size(source.new.size);
+            let content = readable(source_access, &request.source, &source, &of_source)
+                .read(ctx, whole)
+                .await?;
+            rewrite(content, target, &mut record, guarded, request.algorithm).await?
+        }
+    };
+    let expiration = lifecycle::expiration(
+        ctx,
+        bucket,
+        key.as_str().as_bytes(),
+        tags,
+        of_source.size(source.new.size),
+        written.modified_ms,
+    );
+    Ok(CopyReply {
+        etag,
+        expiration,
+        modified_ms: written.modified_ms,
+        guard: record.guard().cloned(),
+        record,
+        version: VersionName::written(bucket, &written),
+        source_version: VersionName::shown(source_bucket, source.id, source.is_null),
+    })
+}
+
+/// Authorizes the caller to read the source of a copy.
+pub(super) async fn permit_source<'a>(
+    target: &Opened<'a>,
+    source: &'a CopySource,
+) -> Result<VersionAccess<'a>, OpError> {
+    let named = Named {
+        bucket: &source.bucket,
+        key: &source.key,
+        version: source.version.as_deref(),
+    };
+    let actions = [Action::GetObject, Action::GetObjectVersion];
+    VersionAccess::find_source(target, actions, named).await
+}
+
+/// Returns the source version and its record, after checking the client's key and the conditions.
+/// In a copy, a failed condition is always 412, never 304.
+pub(super) async fn find_source(
+    ctx: &OpContext,
+    access: &VersionAccess<'_>,
+    source: &CopySource,
+) -> Result<(Version, ObjectRecord), OpError> {
+    let version = access.look_up().await.map_err(|error| match error {
+        OpError::MarkerAsked { .. } => {
+            OpError::Request("The source of a copy request may not specifically refer to a delete marker by version id.".to_owned())
+        }
+        other => other,
+    })?;
+    let record = record_of(&access.bucket, &version)?;
+    encryption::check(ctx, &version, &record, source.customer_key.as_ref())?;
+    match source
+        .conditions
+        .check(&version.new.etag, version.modified_ms)
+    {
+        Verdict::Proceed => Ok((version, record)),
+        _ => Err(OpError::Precondition {
+            condition: "x-amz-copy-source-If-*",
+        }),
+    }
+}
+
+/// The bytes of a copy's source.
+pub(super) fn readable<'a>(
+    access: &'a VersionAccess<'_>,
+    source: &'a CopySource,
+    version: &'a Version,
+    record: &'a ObjectRecord,
+) -> Readable<'a> {
+    Readable {
+        bucket: &access.bucket,
+        version,
+        record,
+        parts: &[],
+        customer_key: source.customer_key.as_ref(),
+    }
+}
+
+/// Where the copy goes.
+struct Target<'a> {
+    bucket: &'a Opened<'a>,
+    key: &'a ObjectKey,
+    tags: Bytes,
+    lock: Lock,
+    conditions: Conditions,
+}
+
+/// Copies without moving data. Returns `None` if the core cannot do so.
+async fn share(
+    source: &Version,
+    target: &Target<'_>,
+    record: &ObjectRecord,
+) -> Result<Option<Written>, OpError> {
+    let Target { bucket, key, .. } = *target;
+    let conditions = target.conditions.clone();
+    let new = NewVersion {
+        etag: source.new.etag.clone(),
+        size: source.new.size,
+        meta: record.encode(),
+        tags: target.tags.clone(),
+        lock: target.lock,
+        ttl: None,
+    };
+    match bucket
+        .store()
+        .kv()
+        .copy_within(source, bucket, key.to_bytes(), new, conditions)
+        .await
+    {
+        Ok(written) => Ok(written),
+        // The source was deleted or replaced since it was looked up.
+        Err(KvError::Refused(Refusal::NoSuchVersion)) => Err(OpError::Replaced),
+        Err(error) => Err(OpError::kv(error, &bucket.name, key.as_str())),
+    }
+}
+
+/// Copies by rewriting the data. It is hashed again, so the ETag matches the bytes written.
+async fn rewrite(
+    content: Content,
+    target: Target<'_>,
+    record: &mut ObjectRecord,
+    guarded: Option<Guarded>,
+    algorithm: Option<Algorithm>,
+) -> Result<(String, Written), OpError> {
+    let Target {
+        bucket,
+        key,
+        tags,
+        lock,
+        conditions,
+    } = target;
+    let store = bucket.store();
+    let kept = record.checksum.as_ref().map(|checksum| checksum.algorithm);
+    let hashing = Hashing {
+        fallback: algorithm.or(kept).unwrap_or(Algorithm::Crc64Nvme),
+        also: None,
+    };
+    let open = |declared| {
+        store
+            .kv()
+            .open_stage(bucket, key.to_bytes(), declared, &conditions)
+    };
+    let coding = Coding {
+        sealer: guarded.as_ref().map(Guarded::sealer),
+        codec: bucket.codec()?,
+    };
+    let taken = store
+        .take(content.into_payload(), hashing, coding, open)
+        .await;
+    let taken = taken.map_err(|error| OpError::intake(error, &bucket.name, key.as_str()))?;
+    let stored_len = taken.stored_len();
+    let Taken {
+        content,
+        digests,
+        compression,
+    } = taken;
+    record.checksum = Some(digests.checksum);
+    let guard = guarded.as_ref().map(Guarded::guard);
+    let etag = encryption::etag(guard.as_ref(), &digests.md5);
+    record.encryption = guarded.map(|guarded| guarded.of(digests.len));
+    record.compression = compression;
+    let new = NewVersion {
+        etag: etag.clone(),
+        size: stored_len,
+        meta: record.encode(),
+        tags,
+        lock,
+        ttl: None,
+    };
+    let written = store
+        .kv()
+        .put(bucket, key.to_bytes(), new, content, conditions)
+        .await;
+    Ok((
+        etag,
+        written.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?,
+    ))
+}

@@ -1,0 +1,115 @@
+//! CreateMultipartUpload: sets the object's headers, tags, lock and encryption. The parts are
+//! uploaded afterward.
+
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::facts::UPLOAD_HEADERS;
+use minikv_model::object::acl;
+use minikv_model::object::checksum::{Algorithm, Kind};
+use minikv_model::object::encryption::{Asked, Guard};
+use minikv_model::object::labels::Labels;
+use minikv_model::object::metadata::UserMetadata;
+use minikv_model::object::name::ObjectKey;
+use minikv_model::object::record::{ContentHeaders, ObjectRecord, UploadRecord};
+use minikv_model::object::tags::Tags;
+
+use crate::ops::encryption::{self, Guarded};
+use crate::ops::new_object::{self, NewObject, Wanted};
+use crate::ops::object_lock::check_lock;
+use crate::ops::{Abort, OpContext, OpError, lifecycle};
+use crate::store::Lock;
+use crate::tenancy::bucket::BucketRef;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct CreateMultipartUpload {
+    pub bucket: BucketRef,
+    pub key: String,
+    pub headers: ContentHeaders,
+    pub metadata: UserMetadata,
+    pub labels: Labels,
+    pub tags: Tags,
+    pub acl: acl::Asked,
+    pub lock: Lock,
+    pub encryption: Asked,
+    /// `x-amz-checksum-algorithm`.
+    pub algorithm: Option<Algorithm>,
+    /// `x-amz-checksum-type`.
+    pub kind: Option<Kind>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CreateUploadReply {
+    pub upload: String,
+    /// `None` unless the client specified an algorithm.
+    pub checksum: Option<(Algorithm, Kind)>,
+    /// How it is encrypted, if it is.
+    pub guard: Option<Guard>,
+    /// When a lifecycle rule aborts it.
+    pub abort: Option<Abort>,
+}
+
+pub async fn create_multipart_upload(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: CreateMultipartUpload,
+) -> Result<CreateUploadReply, OpError> {
+    let wanted = Wanted {
+        bucket: &request.bucket,
+        key: &request.key,
+        tags: &request.tags,
+        lock: &request.lock,
+        acl: &request.acl,
+        expires: false,
+    };
+    let NewObject { bucket, owner, acl } = new_object::open(ctx, caller, wanted).await?;
+    check_lock(&bucket, &request.lock)?;
+    let key = ObjectKey::new(request.key)?;
+    if request.algorithm.is_none() && request.kind == Some(Kind::Composite) {
+        return Err(OpError::Request(
+            "The COMPOSITE checksum type needs an x-amz-checksum-algorithm.".to_owned(),
+        ));
+    }
+    let algorithm = request.algorithm.unwrap_or(Algorithm::Crc64Nvme);
+    let kind = request.kind.unwrap_or(algorithm.default_kind());
+    if !algorithm.allows(kind) {
+        return Err(OpError::Request(format!(
+            "The {} checksum type cannot be used with the {} checksum algorithm.",
+            kind.name(),
+            algorithm.name()
+        )));
+    }
+    let guarded = encryption::guard(ctx, &bucket, &key, &request.encryption)?;
+    let guard = guarded.as_ref().map(Guarded::guard);
+    let record = UploadRecord {
+        object: ObjectRecord {
+            headers: request.headers,
+            metadata: request.metadata,
+            checksum: None,
+            owner,
+            encryption: guarded.map(|guarded| guarded.of(0)),
+            // Each part uses the bucket's compression setting at the time it is uploaded.
+            compression: None,
+            labels: request.labels,
+        },
+        tags: request.tags,
+        acl,
+        algorithm,
+        kind,
+        named: request.algorithm.is_some(),
+        policy_headers: UPLOAD_HEADERS
+            .into_iter()
+            .filter_map(|name| Some((name.to_owned(), caller.header(name)?.into_owned())))
+            .collect(),
+    };
+    let opened = bucket
+        .store()
+        .kv()
+        .create_upload(&bucket, key.to_bytes(), record.encode(), request.lock)
+        .await;
+    let opened = opened.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
+    Ok(CreateUploadReply {
+        upload: opened.id.to_string(),
+        checksum: request.algorithm.map(|a| (a, kind)),
+        guard,
+        abort: lifecycle::abort(ctx, &bucket, key.as_str().as_bytes(), opened.created_ms),
+    })
+}

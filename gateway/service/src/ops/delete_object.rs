@@ -1,0 +1,166 @@
+//! DeleteObject: deletes the newest version (with versioning, by adding a delete marker), or
+//! permanently deletes a specific version.
+
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::permit::Action;
+use minikv_model::object::name::ObjectKey;
+
+use crate::ops::door::{self, Visit};
+use crate::ops::object_lock::with_bypass;
+use crate::ops::version::record_of;
+use crate::ops::{DeleteTarget, OpContext, OpError, VersionName};
+use crate::store::{Bucket, Conditions, Deleted, Revision, Store, Version, VersionSelector};
+use crate::tenancy::bucket::BucketRef;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DeleteObject {
+    pub bucket: BucketRef,
+    pub key: String,
+    /// `?versionId=`.
+    pub version: Option<String>,
+    /// Checked when the delete is applied.
+    pub conditions: Conditions,
+    /// Deletes a version even if it is under GOVERNANCE retention.
+    pub bypass_governance: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DeleteReply {
+    /// A delete marker was created or deleted.
+    pub marker: bool,
+    /// The ID of the new delete marker or of the deleted version.
+    pub version: Option<String>,
+    /// The revision of the new delete marker.
+    pub revision: Option<Revision>,
+}
+
+/// Succeeds if there is nothing to delete.
+pub async fn delete_object(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: DeleteObject,
+) -> Result<DeleteReply, OpError> {
+    let visit = door::find(ctx, caller, &request.bucket).await?;
+    let target = DeleteTarget {
+        key: request.key,
+        version: request.version,
+        conditions: request.conditions,
+    };
+    delete_one(&visit, target, request.bypass_governance).await
+}
+
+/// Deletes one key, if the caller is authorized.
+pub(super) async fn delete_one(
+    bucket: &Visit<'_>,
+    target: DeleteTarget,
+    bypass_governance: bool,
+) -> Result<DeleteReply, OpError> {
+    let action = match target.version {
+        Some(_) => Action::DeleteObjectVersion,
+        None => Action::DeleteObject,
+    };
+    let actions = with_bypass(action, bypass_governance, bucket);
+    let store = bucket.store_for(actions, Some(&target.key))?;
+    let DeleteTarget {
+        key,
+        version,
+        conditions,
+    } = target;
+    let which = VersionName::select(version.as_deref())?;
+    let key = ObjectKey::new(key)?;
+    let named = which != VersionSelector::Current;
+    let delete = Delete {
+        store: &store,
+        bucket,
+        key: &key,
+        which,
+        bypass_governance,
+    };
+    let deleted = match conditions.if_match_size {
+        None => delete_as_stored(&delete, conditions).await?,
+        Some(size) => delete_of_size(&delete, conditions, size).await?,
+    };
+    Ok(reply(&deleted, version.filter(|_| named)))
+}
+
+struct Delete<'a> {
+    store: &'a Store,
+    bucket: &'a Bucket,
+    key: &'a ObjectKey,
+    which: VersionSelector,
+    bypass_governance: bool,
+}
+
+async fn delete_as_stored(delete: &Delete<'_>, conditions: Conditions) -> Result<Deleted, OpError> {
+    let Delete { bucket, key, .. } = *delete;
+    let kv = delete.store.kv();
+    let deleted = kv
+        .delete_with_bypass(
+            bucket,
+            key.to_bytes(),
+            delete.which.clone(),
+            conditions,
+            delete.bypass_governance,
+        )
+        .await;
+    deleted.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))
+}
+
+/// The core compares stored sizes, and an encrypted object is larger than the size clients see. So the size is compared
+/// here, and the core deletes only the version that was compared. If that one was replaced meanwhile, the new one is
+/// compared.
+async fn delete_of_size(
+    delete: &Delete<'_>,
+    conditions: Conditions,
+    size: u64,
+) -> Result<Deleted, OpError> {
+    let Delete { bucket, key, .. } = *delete;
+    let (store, name) = (delete.store, key.as_str().as_bytes());
+    let mut seen: Option<Version> = None;
+    loop {
+        let found = store.version(bucket, name, &delete.which).await;
+        let found = found.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
+        let mut narrowed = conditions.clone();
+        if let Some(version) = found.as_ref().filter(|version| !version.is_delete_marker) {
+            let plain = record_of(bucket, version)?.size(version.new.size);
+            if plain != size || seen.as_ref().is_some_and(|seen| seen.id == version.id) {
+                return Err(OpError::Precondition {
+                    condition: "If-Match or If-None-Match",
+                });
+            }
+            narrowed.if_match_size = Some(version.new.size);
+            let etag = || vec![version.new.etag.clone()];
+            let holds = |list: &Vec<String>| {
+                list.iter()
+                    .any(|etag| *etag == version.new.etag || etag == "*")
+            };
+            if conditions.if_match.as_ref().is_none_or(holds) {
+                narrowed.if_match = Some(etag());
+            }
+        }
+        let deleted = delete_as_stored(delete, narrowed).await;
+        match (deleted, found) {
+            (Err(OpError::Precondition { .. }), Some(version)) => seen = Some(version),
+            (deleted, _) => return deleted,
+        }
+    }
+}
+
+fn reply(deleted: &Deleted, named: Option<String>) -> DeleteReply {
+    match (named, deleted.marker) {
+        (Some(version), _) => DeleteReply {
+            marker: deleted.removed_marker,
+            version: Some(version),
+            revision: None,
+        },
+        (None, Some(id)) => {
+            let version = VersionName::of(id, deleted.marker_is_null).to_string();
+            DeleteReply {
+                marker: true,
+                version: Some(version),
+                revision: Some(Revision::of(id)),
+            }
+        }
+        (None, None) => DeleteReply::default(),
+    }
+}

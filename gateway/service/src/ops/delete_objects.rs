@@ -1,0 +1,82 @@
+//! DeleteObjects: up to 1000 independent deletes, each authorized separately. It is not a
+//! transaction, so some may fail.
+
+use futures::StreamExt;
+use minikv_model::auth::caller::Caller;
+use minikv_model::object::etag::quoted;
+
+use crate::ops::delete_object::delete_one;
+use crate::ops::{DeleteReply, OpContext, OpError, door};
+use crate::store::Conditions;
+use crate::tenancy::bucket::BucketRef;
+
+pub const MAX_KEYS: usize = 1_000;
+/// Concurrent deletes per call: enough to share fsyncs, but few enough not to starve other calls.
+const AT_ONCE: usize = 64;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DeleteObjects {
+    pub bucket: BucketRef,
+    pub targets: Vec<DeleteTarget>,
+    /// As in `DeleteObject`.
+    pub bypass_governance: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DeleteTarget {
+    pub key: String,
+    /// None: the newest version.
+    pub version: Option<String>,
+    /// Checked when the delete is applied.
+    pub conditions: Conditions,
+}
+
+pub struct DeleteOutcome {
+    pub key: String,
+    /// As given in the request.
+    pub version: Option<String>,
+    pub result: Result<DeleteReply, OpError>,
+}
+
+/// Outcomes are in the order of the request.
+pub async fn delete_objects(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: DeleteObjects,
+) -> Result<Vec<DeleteOutcome>, OpError> {
+    if request.targets.is_empty() || request.targets.len() > MAX_KEYS {
+        return Err(OpError::Request(format!(
+            "A delete request must list 1 to {MAX_KEYS} keys, but this one lists {}",
+            request.targets.len()
+        )));
+    }
+    let bucket = door::find(ctx, caller, &request.bucket).await?;
+    let bypass = request.bypass_governance;
+    let deletes = request.targets.into_iter().map(|target| {
+        let etags = target.conditions.if_match.as_ref();
+        let bucket = bucket.clone().overriding([
+            ("versionId", target.version.clone()),
+            ("if-match", etags.map(|etags| if_match_header(etags))),
+        ]);
+        async move {
+            DeleteOutcome {
+                key: target.key.clone(),
+                version: target.version.clone(),
+                result: delete_one(&bucket, target, bypass).await,
+            }
+        }
+    });
+    Ok(futures::stream::iter(deletes)
+        .buffered(AT_ONCE)
+        .collect()
+        .await)
+}
+
+/// The ETag of an entry as DeleteObject would send it, for the condition key `s3:if-match`.
+fn if_match_header(etags: &[String]) -> String {
+    let written = etags.iter().map(|etag| match etag.as_str() {
+        "*" => "*".to_owned(),
+        etag => quoted(etag),
+    });
+    written.collect::<Vec<_>>().join(",")
+}

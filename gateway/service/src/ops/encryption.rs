@@ -1,0 +1,269 @@
+//! Selects the key that encrypts a write or decrypts a read.
+//!
+//! Always true:
+//! * a request gets the encryption it specifies, or an error; if it specifies none, it gets the
+//!   bucket's default;
+//! * a client key (SSE-C) is required if the object needs one, and rejected otherwise;
+//! * random keys and salts are generated here, fresh for each write attempt; `object/encryption` is
+//!   pure.
+
+use minikv_base::env::random;
+use minikv_model::object::encryption::keys::{
+    CustomerKey, DataKey, GuardKey, KeySalt, MasterKeyId,
+};
+use minikv_model::object::encryption::pieces::Sealer;
+use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::encryption::{
+    Asked, BucketDefault, DefaultMethod, Encryption, EncryptionError, Guard, KmsGuard,
+};
+use minikv_model::object::etag::hex;
+use minikv_model::object::name::ObjectKey;
+use minikv_model::object::record::ObjectRecord;
+use zeroize::Zeroizing;
+
+use crate::ops::door::Opened;
+use crate::ops::{OpContext, OpError};
+use crate::store::{Bucket, Version};
+
+pub fn random_key() -> Zeroizing<[u8; 32]> {
+    let mut bytes = Zeroizing::new([0; 32]);
+    random::fill(bytes.as_mut_slice());
+    bytes
+}
+
+pub(super) fn random_salt() -> KeySalt {
+    let mut salt = [0; 32];
+    random::fill(&mut salt);
+    salt
+}
+
+/// The encryption of an object that is being written.
+pub(super) struct Guarded {
+    /// For the object's record; the size is not known yet.
+    pub encryption: Box<Encryption>,
+    /// Encrypts the object's bytes.
+    pub data_key: DataKey,
+}
+
+impl Guarded {
+    /// Encrypts an object that is written in one piece.
+    pub fn sealer(&self) -> Sealer {
+        Sealer::new(self.data_key.of_object())
+    }
+
+    pub fn guard(&self) -> Guard {
+        self.encryption.guard.clone()
+    }
+
+    /// For the record of an object of `plain` bytes.
+    pub fn of(self, plain: u64) -> Box<Encryption> {
+        let mut encryption = self.encryption;
+        encryption.plain = plain;
+        encryption
+    }
+}
+
+/// The encryption of a new object, from the request or else the bucket's default. `None` means
+/// unencrypted.
+pub(super) fn guard(
+    ctx: &OpContext,
+    bucket: &Opened<'_>,
+    key: &ObjectKey,
+    asked: &Asked,
+) -> Result<Option<Guarded>, OpError> {
+    let Some(guard) = chosen(ctx, bucket, asked)? else {
+        return Ok(None);
+    };
+    let data_key = DataKey::of_random(random_key());
+    wrap(ctx, guard, asked.customer(), (bucket, key), data_key).map(Some)
+}
+
+/// For a write with SSE-C. Existing objects stay readable.
+pub(super) fn check_customer_keys_allowed(bucket: &Opened<'_>) -> Result<(), OpError> {
+    if bucket.object_settings()?.blocks_customer_keys() {
+        return Err(EncryptionError::CustomerKeysBlocked.into());
+    }
+    Ok(())
+}
+
+/// Which key will wrap the data key.
+fn chosen(ctx: &OpContext, bucket: &Opened<'_>, asked: &Asked) -> Result<Option<Guard>, OpError> {
+    let ring = ctx.ring();
+    let s3 = || -> Result<Guard, EncryptionError> {
+        let master = ring.current()?.newest().id();
+        Ok(Guard::S3 { master })
+    };
+    let kms = |key: Option<&str>, context: &str, bucket_key: Option<bool>| {
+        let named = ring.kms(key)?;
+        Ok::<_, EncryptionError>(Guard::Kms(KmsGuard {
+            name: named.name.clone(),
+            master: named.newest().id(),
+            context: context.to_owned(),
+            bucket_key: bucket_key.unwrap_or(false),
+        }))
+    };
+    let guard = match asked {
+        Asked::Customer(_) => {
+            check_customer_keys_allowed(bucket)?;
+            Guard::Customer
+        }
+        Asked::S3 => s3()?,
+        Asked::Kms(asked) => {
+            let bucket_key = match asked.bucket_key {
+                None => bucket
+                    .default_encryption()?
+                    .and_then(|default| default.bucket_key),
+                said => said,
+            };
+            kms(asked.key.as_deref(), &asked.context, bucket_key)?
+        }
+        Asked::Nothing => match bucket.default_encryption()? {
+            None => return Ok(None),
+            Some(BucketDefault { method, bucket_key }) => match method {
+                DefaultMethod::S3 => s3()?,
+                DefaultMethod::Kms(key) => kms(key.as_deref(), "", bucket_key)?,
+            },
+        },
+    };
+    Ok(Some(guard))
+}
+
+/// Wraps a data key with the key that `guard` names.
+fn wrap(
+    ctx: &OpContext,
+    guard: Guard,
+    customer: Option<&CustomerKey>,
+    (bucket, key): (&Bucket, &ObjectKey),
+    data_key: DataKey,
+) -> Result<Guarded, OpError> {
+    let binding = guard.binding(bucket.id.0, key.as_str().as_bytes());
+    let ring = ctx.ring();
+    let holder = holder(&ring, &guard, customer)?;
+    let encryption = Box::new(Encryption {
+        wrapped: holder.wrap(&data_key, &random_salt(), &binding),
+        guard,
+        plain: 0,
+    });
+    Ok(Guarded {
+        encryption,
+        data_key,
+    })
+}
+
+/// The key that a guard names.
+fn holder<'a>(
+    ring: &'a KeyRing,
+    guard: &Guard,
+    customer: Option<&'a CustomerKey>,
+) -> Result<GuardKey<'a>, EncryptionError> {
+    let master = |id: MasterKeyId, name: Option<&String>| {
+        let found = ring.master(id).map(GuardKey::Master);
+        found.ok_or_else(|| EncryptionError::MasterMissing {
+            id,
+            name: name.cloned(),
+        })
+    };
+    match (guard, customer) {
+        (Guard::Customer, Some(key)) => Ok(GuardKey::Customer(key)),
+        (Guard::Customer, None) => Err(EncryptionError::KeyNeeded),
+        (_, Some(_)) => Err(EncryptionError::NotApplicable),
+        (Guard::S3 { master: id }, None) => master(*id, None),
+        (Guard::Kms(kms), None) => master(kms.master, Some(&kms.name)),
+    }
+}
+
+/// The encryption record of a copy that shares its source's encrypted bytes: the same data key, wrapped with the newest
+/// version of the same master key. `None`: the master keys differ, so the bytes must be encrypted again.
+pub(super) fn rewrap(
+    ctx: &OpContext,
+    (source, sealed): (&Version, &Encryption),
+    source_key: Option<&CustomerKey>,
+    target: (&Bucket, &ObjectKey),
+    guarded: &Guarded,
+    target_key: Option<&CustomerKey>,
+) -> Result<Option<Box<Encryption>>, OpError> {
+    let guard = &guarded.encryption.guard;
+    if source_key != target_key || !sealed.guard.same_holder(guard) {
+        return Ok(None);
+    }
+    let data_key = unwrap(ctx, sealed, source.bucket.0, &source.key, source_key)?;
+    let again = wrap(ctx, guard.clone(), target_key, target, data_key)?;
+    Ok(Some(again.of(sealed.plain)))
+}
+
+/// Validates the client's key, or its absence, against the object. Unwraps the data key only for
+/// SSE-C.
+pub(super) fn check(
+    ctx: &OpContext,
+    version: &Version,
+    record: &ObjectRecord,
+    customer: Option<&CustomerKey>,
+) -> Result<(), OpError> {
+    match &record.encryption {
+        None if customer.is_none() => Ok(()),
+        None => Err(EncryptionError::NotApplicable.into()),
+        Some(encryption) if encryption.guard == Guard::Customer => {
+            unwrap(ctx, encryption, version.bucket.0, &version.key, customer).map(drop)
+        }
+        Some(_) if customer.is_some() => Err(EncryptionError::NotApplicable.into()),
+        Some(_) => Ok(()),
+    }
+}
+
+/// The data key in a record.
+pub(super) fn unwrap(
+    ctx: &OpContext,
+    encryption: &Encryption,
+    bucket: u64,
+    key: &[u8],
+    customer: Option<&CustomerKey>,
+) -> Result<DataKey, OpError> {
+    let Encryption { guard, wrapped, .. } = encryption;
+    let ring = ctx.ring();
+    let opened = holder(&ring, guard, customer)?.unwrap(wrapped, &guard.binding(bucket, key));
+    opened.map_err(|_| match guard {
+        Guard::Customer => EncryptionError::WrongKey.into(),
+        _ => OpError::Damaged {
+            object: String::from_utf8_lossy(key).into_owned(),
+            what: "its data key cannot be decrypted with its master key: the record was modified"
+                .to_owned(),
+        },
+    })
+}
+
+/// The data key that encrypts the parts of an upload; `None`: they are not encrypted.
+pub(super) fn of_upload(
+    ctx: &OpContext,
+    bucket: &Bucket,
+    key: &ObjectKey,
+    upload: &ObjectRecord,
+    customer: Option<&CustomerKey>,
+) -> Result<Option<DataKey>, OpError> {
+    let Some(encryption) = &upload.encryption else {
+        return match customer {
+            None => Ok(None),
+            Some(_) => Err(EncryptionError::PartWithOther.into()),
+        };
+    };
+    let name = key.as_str().as_bytes();
+    let opened = unwrap(ctx, encryption, bucket.id.0, name, customer);
+    opened.map(Some).map_err(|error| match error {
+        OpError::Encryption(EncryptionError::KeyNeeded) => EncryptionError::PartWithoutKey.into(),
+        OpError::Encryption(EncryptionError::WrongKey | EncryptionError::NotApplicable) => {
+            EncryptionError::PartWithOther.into()
+        }
+        other => other,
+    })
+}
+
+/// The MD5 of the bytes, or random digits where S3 promises that the ETag is not the MD5 (SSE-KMS, SSE-C).
+pub(super) fn etag(guard: Option<&Guard>, md5: &[u8; 16]) -> String {
+    match guard {
+        Some(guard) if !guard.shows_md5() => {
+            let mut random = [0; 16];
+            random::fill(&mut random);
+            hex(&random)
+        }
+        _ => hex(md5),
+    }
+}

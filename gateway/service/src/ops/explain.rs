@@ -1,0 +1,307 @@
+//! Explains why a caller is allowed or denied an action, and what would allow it.
+//!
+//! Always true:
+//! * the result matches that of a real request, because both use the same authorization function;
+//! * a remedy is tested before it is suggested;
+//! * a bucket policy is quoted only to callers that may read it.
+
+use std::sync::Arc;
+
+use minikv_model::auth::action::Scope;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::facts::SaidTags;
+use minikv_model::auth::member::{Attached, Member};
+use minikv_model::auth::permit::{Action, Decision, Reason, Target, decide};
+use minikv_model::auth::policy::{Dialect, Policy, builtin};
+use minikv_model::auth::principal::{Principal, Role, account_number};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::door::FoundFacts;
+use super::{OpContext, OpError, door};
+use crate::tenancy::bucket::BucketRef;
+
+/// A hypothetical request.
+pub struct Asked<'a> {
+    /// The caller that would send it.
+    pub caller: &'a Caller,
+    /// The CLI arguments that select that user: `--user alice --tenant acme`. Empty if the user is
+    /// not in the directory.
+    pub named: &'a str,
+    /// The caller that requests the explanation.
+    pub by: &'a Caller,
+    pub action: Action,
+    pub bucket: Option<&'a str>,
+    pub key: Option<&'a str>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Explained {
+    /// Whether the request would be allowed now.
+    pub allowed: bool,
+    pub reason: Ground,
+    /// The user policy that determined the result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy: Option<String>,
+    /// The 1-based number of the statement that determined the result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub statement: Option<usize>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sid: Option<String>,
+    /// The dialect of the user policy that determined the result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dialect: Option<Dialect>,
+    /// A human-readable reason.
+    pub because: String,
+    /// A change that would allow the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instead: Option<String>,
+}
+
+/// The basis of a decision.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Ground {
+    Root,
+    Owner,
+    UserPolicy,
+    BucketPolicy,
+    /// The ACL of the bucket or of the object.
+    Acl,
+    /// The access key has its own policy.
+    KeyPolicy,
+    /// The temporary credentials were issued with a session policy.
+    SessionPolicy,
+    PublicAccessBlock,
+    /// The settings of the bucket cannot be read.
+    Damage,
+    NoSuchBucket,
+    /// The user or its key is disabled or has expired.
+    NotLetIn,
+    /// No policy allows it.
+    Nothing,
+}
+
+impl Explained {
+    fn new(allowed: bool, reason: Ground, because: impl Into<String>) -> Explained {
+        Explained {
+            allowed,
+            reason,
+            policy: None,
+            statement: None,
+            sid: None,
+            dialect: None,
+            because: because.into(),
+            instead: None,
+        }
+    }
+
+    /// The caller cannot authenticate at all.
+    pub fn not_let_in(because: String) -> Explained {
+        Explained::new(false, Ground::NotLetIn, because)
+    }
+
+    fn instead(self, words: impl Into<String>) -> Explained {
+        Explained {
+            instead: Some(words.into()),
+            ..self
+        }
+    }
+
+    fn by_statement(self, policy: &Policy, statement: usize) -> Explained {
+        Explained {
+            statement: Some(statement + 1),
+            sid: policy.sid(statement).map(str::to_owned),
+            ..self
+        }
+    }
+}
+
+pub async fn explain(ctx: &OpContext, asked: Asked<'_>) -> Result<Explained, OpError> {
+    let Asked {
+        caller,
+        action,
+        key,
+        ..
+    } = asked;
+    if action.scope() == Scope::Service || action == Action::CreateBucket {
+        let who = ctx.identities().confirm_now(caller.principal()).await?;
+        let caller = caller.as_now(who);
+        let bucket = asked.bucket;
+        let target = Target::Service { bucket };
+        let decide = |who: &Caller| decide(who, action, &target, SaidTags::default());
+        return Ok(in_words(&asked, &caller, &decide, None));
+    }
+    let bucket = BucketRef::named(asked.bucket.unwrap_or_default());
+    let visit = match door::find(ctx, caller, &bucket).await {
+        Ok(visit) => visit,
+        // Anonymous callers get `Denied` for a missing bucket. The caller requesting the
+        // explanation has a key, so it may be told.
+        Err(OpError::NoSuchBucket { .. } | OpError::Denied) => {
+            let words = format!("there is no bucket {} for this caller", bucket.name);
+            return Ok(Explained::new(false, Ground::NoSuchBucket, words));
+        }
+        Err(error) => return Err(error),
+    };
+    let found = visit.facts_that_count(action, key).await?;
+    let decide = |who: &Caller| visit.decision_for(who, action, key, &found);
+    let nothing = FoundFacts::default();
+    let reads_policy = visit.decision_for(asked.by, Action::GetBucketPolicy, None, &nothing);
+    let is_shown = matches!(reads_policy, Decision::Allowed(_));
+    let policy = visit.rules().policy.as_ref().filter(|_| is_shown);
+    Ok(in_words(&asked, visit.caller(), &decide, policy))
+}
+
+/// `of_bucket`: its policy, if it may be quoted.
+fn in_words(
+    asked: &Asked<'_>,
+    caller: &Caller,
+    decide: &dyn Fn(&Caller) -> Decision,
+    of_bucket: Option<&Policy>,
+) -> Explained {
+    let (allowed, reason) = match decide(caller) {
+        Decision::Allowed(reason) => (true, reason),
+        Decision::Denied(reason) => (false, reason),
+    };
+    let says = if allowed { "allows" } else { "denies" };
+    let new = |ground, words: &str| Explained::new(allowed, ground, words);
+    match reason {
+        Reason::Root | Reason::Owner if caller.role == Role::Root => {
+            new(Ground::Root, "it is the root key")
+        }
+        Reason::Owner if asked.bucket.is_none() || asked.action == Action::CreateBucket => new(
+            Ground::Owner,
+            "every user defined in the config file may do this",
+        ),
+        Reason::Root | Reason::Owner => new(Ground::Owner, "the caller owns the bucket"),
+        Reason::UserPolicy(name, number) => {
+            let member = caller.member.iter();
+            let mut policies = member.flat_map(|member| &member.policies);
+            let policy = policies.find(|attached| attached.name == name);
+            let statement = policy.map_or(String::new(), |attached| attached.policy.describe(number));
+            let words = format!("{statement} of the policy {name} {says} it");
+            let mut explained = new(Ground::UserPolicy, &words);
+            if let Some(attached) = policy {
+                explained = explained.by_statement(&attached.policy, number);
+                explained.dialect = Some(attached.policy.dialect());
+            }
+            explained.policy = Some(name.to_string());
+            match allowed {
+                true => explained,
+                false => explained.instead(format!(
+                    "a Deny overrides every Allow: change that statement, or run minikv policy detach {name} {}",
+                    asked.named
+                )),
+            }
+        }
+        Reason::BucketPolicy(number) => {
+            let explained = match of_bucket {
+                Some(policy) => {
+                    let statement = policy.describe(number);
+                    let words = format!("{statement} of the bucket's policy {says} it");
+                    new(Ground::BucketPolicy, &words).by_statement(policy, number)
+                }
+                None => new(Ground::BucketPolicy, &format!("the bucket's policy {says} it")),
+            };
+            match allowed {
+                true => explained,
+                false => explained.instead(
+                    "a Deny overrides every Allow: change that statement of the bucket's policy",
+                ),
+            }
+        }
+        Reason::Acl => new(Ground::Acl, "an ACL of the bucket or of the object allows it"),
+        Reason::SessionPolicy => new(
+            Ground::SessionPolicy,
+            "the session policy of the temporary credentials does not allow it",
+        ),
+        Reason::KeyPolicy => new(
+            Ground::KeyPolicy,
+            "the policy of the access key itself does not allow it",
+        )
+        .instead(format!(
+            "another key of the same user: minikv access-key create {}",
+            asked.named
+        )),
+        Reason::PublicAccessBlock => new(
+            Ground::PublicAccessBlock,
+            "the bucket's policy allows it for everyone, but the bucket's PublicAccessBlock forbids that (RestrictPublicBuckets)",
+        )
+        .instead("a bucket policy that names specific principals, or turning off RestrictPublicBuckets"),
+        Reason::Unreadable => new(Ground::Damage, "the settings of the bucket cannot be read")
+            .instead("use the root key to set the bucket's policy again"),
+        Reason::Nothing => {
+            let explained = new(Ground::Nothing, "no policy allows it");
+            match remedy(asked, caller, decide) {
+                Some(words) => explained.instead(words),
+                None => explained,
+            }
+        }
+    }
+}
+
+/// Suggests a change that would allow a request that no policy allows.
+fn remedy(
+    asked: &Asked<'_>,
+    caller: &Caller,
+    decide: &dyn Fn(&Caller) -> Decision,
+) -> Option<String> {
+    if let Some(member) = &caller.member {
+        let mut roles: Vec<_> = builtin::ALL.iter().collect();
+        roles.sort_by_key(|role| rights(&role.policy));
+        let role = roles.into_iter().find(|role| {
+            let with_role = caller.as_now(with(caller, member, role));
+            matches!(decide(&with_role), Decision::Allowed(_))
+        });
+        if let Some(role) = role {
+            return Some(format!(
+                "minikv policy attach {} {}",
+                role.name, asked.named
+            ));
+        }
+    }
+    // Users defined in the config file cannot be granted server-level actions.
+    let bucket = asked
+        .bucket
+        .filter(|_| asked.action != Action::CreateBucket)?;
+    let resource = match asked.key.filter(|_| asked.action.scope() == Scope::Object) {
+        Some(key) => format!("{bucket}/{key}"),
+        None => bucket.to_owned(),
+    };
+    let principal = match caller.role {
+        Role::Nobody => "\"*\"".to_owned(),
+        _ => format!(
+            "{{\"AWS\": \"arn:aws:iam::{}:user/{}\"}}",
+            account_number(caller.tenant),
+            caller.user_name()
+        ),
+    };
+    let also = match caller.member {
+        Some(_) => {
+            ". The bucket belongs to another tenant, so one of the user's policies must allow it too"
+        }
+        None => "",
+    };
+    Some(format!(
+        "a policy of bucket {bucket} that allows {} on arn:aws:s3:::{resource} to the Principal {principal}{also}",
+        asked.action.name()
+    ))
+}
+
+/// The number of actions that a policy can allow. A narrower policy is a better suggestion.
+fn rights(policy: &Policy) -> usize {
+    let all = Action::ALL.iter();
+    all.filter(|action| policy.can_allow(**action)).count()
+}
+
+/// The same user, with one more policy.
+fn with(caller: &Caller, member: &Member, role: &builtin::Builtin) -> Arc<Principal> {
+    let mut member = member.clone();
+    member.policies.push(Attached {
+        name: role.name.into(),
+        policy: Arc::new(role.policy.clone()),
+    });
+    let mut principal = Principal::clone(caller);
+    principal.member = Some(Arc::new(member));
+    Arc::new(principal)
+}

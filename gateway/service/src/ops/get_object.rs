@@ -1,0 +1,91 @@
+//! GetObject: the bytes of an object, of a range, or of a part.
+
+use std::borrow::Cow;
+
+use minikv_model::auth::caller::Caller;
+use minikv_model::object::conditions::{IfRange, ReadConditions};
+use minikv_model::object::encryption::keys::CustomerKey;
+use minikv_model::object::get_plan::AskedRange;
+
+use crate::ops::error::while_replaced;
+use crate::ops::head_object::{FoundObject, find, permit};
+use crate::ops::reading::Readable;
+use crate::ops::version::VersionAccess;
+use crate::ops::{ObjectHead, OpContext, OpError};
+use crate::store::{Content, Version};
+use crate::tenancy::bucket::BucketRef;
+
+/// The request for GetObject and HeadObject.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct GetObject {
+    pub bucket: BucketRef,
+    pub key: String,
+    /// `?versionId=`.
+    pub version: Option<String>,
+    /// The value that the conditions compare.
+    pub validator: Validator,
+    /// `If-…`.
+    pub conditions: ReadConditions,
+    /// `Range`, if S3 understands it.
+    pub range: Option<AskedRange>,
+    /// `If-Range`: the range applies only if the version still matches.
+    pub if_range: Option<IfRange>,
+    /// `?partNumber=`.
+    pub part: Option<u32>,
+    /// The client's key, if the object is encrypted with SSE-C.
+    pub customer_key: Option<CustomerKey>,
+}
+
+/// The value that a client uses to distinguish versions of an object.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Validator {
+    #[default]
+    Etag,
+    /// In the key-value API.
+    Revision,
+}
+
+impl Validator {
+    pub(super) fn of(self, version: &Version) -> Cow<'_, str> {
+        match self {
+            Validator::Etag => Cow::Borrowed(&version.new.etag),
+            Validator::Revision => Cow::Owned(version.revision().to_string()),
+        }
+    }
+}
+
+pub struct GetReply {
+    pub head: ObjectHead,
+    /// The bytes of `head.plan`.
+    pub content: Content,
+}
+
+pub async fn get_object(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: GetObject,
+) -> Result<GetReply, OpError> {
+    let access = permit(ctx, caller, &request).await?;
+    while_replaced(|| read(ctx, &access, &request)).await
+}
+
+async fn read(
+    ctx: &OpContext,
+    access: &VersionAccess<'_>,
+    request: &GetObject,
+) -> Result<GetReply, OpError> {
+    let FoundObject {
+        version,
+        head,
+        parts,
+    } = find(ctx, access, request).await?;
+    let readable = Readable {
+        bucket: &access.bucket,
+        version: &version,
+        record: &head.record,
+        parts: &parts,
+        customer_key: request.customer_key.as_ref(),
+    };
+    let content = readable.read(ctx, head.plan.range.clone()).await?;
+    Ok(GetReply { head, content })
+}

@@ -1,0 +1,177 @@
+//! HeadObject: an object's headers without its bytes. GetObject begins the same way.
+
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::permit::Action;
+use minikv_model::object::checksum::Checksum;
+use minikv_model::object::conditions::{IfRange, ReadConditions, Verdict};
+use minikv_model::object::get_plan::{Ask, GetPlan};
+use minikv_model::object::record::ObjectRecord;
+use minikv_model::object::replica::is_replica;
+
+use crate::ops::encryption;
+use crate::ops::error::while_replaced;
+use crate::ops::lifecycle;
+use crate::ops::version::{Named, VersionAccess, part_record, parts_of, record_of, tags_of};
+use crate::ops::{GetObject, OpContext, OpError, VersionName};
+use crate::store::{Bucket, Lock, Part, Revision, Version};
+
+/// The object metadata in a GET or HEAD response.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ObjectHead {
+    /// Without quotes.
+    pub etag: String,
+    /// Size of the whole object in bytes.
+    pub size: u64,
+    /// Ms since 1970.
+    pub modified_ms: u64,
+    /// Headers, metadata, checksum.
+    pub record: ObjectRecord,
+    /// `None` if the bucket has never had versioning.
+    pub version: Option<VersionName>,
+    pub revision: Revision,
+    /// The number of parts, if a part was requested.
+    pub parts: Option<u32>,
+    /// The checksum of the requested part.
+    pub part_checksum: Option<Checksum>,
+    /// The number of tags.
+    pub tags: usize,
+    pub lock: Lock,
+    /// The object was written by replication.
+    pub is_replica: bool,
+    /// `x-amz-expiration`: when a lifecycle rule deletes it. Only the newest version has one.
+    pub expiration: Option<String>,
+    pub plan: GetPlan,
+}
+
+pub async fn head_object(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: GetObject,
+) -> Result<ObjectHead, OpError> {
+    let access = permit(ctx, caller, &request).await?;
+    let found = while_replaced(|| find(ctx, &access, &request)).await?;
+    Ok(found.head)
+}
+
+/// Resolves the bucket and authorizes a GET or HEAD.
+pub(super) async fn permit<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    request: &'a GetObject,
+) -> Result<VersionAccess<'a>, OpError> {
+    let actions = [Action::GetObject, Action::GetObjectVersion];
+    let named = Named {
+        bucket: &request.bucket,
+        key: &request.key,
+        version: request.version.as_deref(),
+    };
+    VersionAccess::find(ctx, caller, actions, named).await
+}
+
+/// An object that is about to be read.
+pub(super) struct FoundObject {
+    pub version: Version,
+    pub head: ObjectHead,
+    /// Loaded only if a part was requested.
+    pub parts: Vec<Part>,
+}
+
+/// Looks the version up, checks the client's key and the conditions, and plans which bytes to send.
+pub(super) async fn find(
+    ctx: &OpContext,
+    access: &VersionAccess<'_>,
+    request: &GetObject,
+) -> Result<FoundObject, OpError> {
+    let bucket = &access.bucket;
+    let version = access.look_up().await?;
+    let record = record_of(bucket, &version)?;
+    encryption::check(ctx, &version, &record, request.customer_key.as_ref())?;
+    let tag = request.validator.of(&version);
+    check(&request.conditions, bucket, &version, &tag, &record)?;
+    let resumes = |condition: &IfRange| condition.holds(&tag, version.modified_ms);
+    let is_resumed = request.if_range.as_ref().is_none_or(resumes);
+
+    let parts = match request.part {
+        Some(_) if version.parts > 0 => parts_of(bucket, &version).await?,
+        _ => Vec::new(),
+    };
+    let mut sizes = Vec::with_capacity(parts.len());
+    let mut asked_part = None;
+    for part in &parts {
+        let record = part_record(part.number, &part.meta)?;
+        sizes.push((part.number, record.size(part.size)));
+        if Some(part.number) == request.part {
+            asked_part = Some(record);
+        }
+    }
+    let size = record.size(version.new.size);
+    let plan = GetPlan::new(
+        Ask {
+            range: request.range.filter(|_| is_resumed),
+            part: request.part,
+        },
+        size,
+        &sizes,
+    )?;
+    let algorithm = record.checksum.as_ref().map(|checksum| checksum.algorithm);
+    let part_checksum = asked_part.and_then(|part| part.checksum(algorithm?).cloned());
+    let tags = tags_of(bucket, &version)?;
+    let key = request.key.as_bytes();
+    let expiration = match version.is_latest {
+        true => lifecycle::expiration(ctx, bucket, key, &tags, size, version.modified_ms),
+        false => None,
+    };
+    let is_replica = is_replica(&record.metadata, &bucket.name, &request.key);
+    let head = ObjectHead {
+        etag: version.new.etag.clone(),
+        size,
+        modified_ms: version.modified_ms,
+        record,
+        version: VersionName::shown(bucket, version.id, version.is_null),
+        revision: version.revision(),
+        parts: request
+            .part
+            .and(Some(version.parts))
+            .filter(|parts| *parts > 0),
+        part_checksum,
+        tags: tags.len(),
+        lock: version.new.lock,
+        is_replica,
+        expiration,
+        plan,
+    };
+    Ok(FoundObject {
+        version,
+        head,
+        parts,
+    })
+}
+
+fn check(
+    conditions: &ReadConditions,
+    bucket: &Bucket,
+    version: &Version,
+    tag: &str,
+    record: &ObjectRecord,
+) -> Result<(), OpError> {
+    if conditions.is_empty() {
+        return Ok(());
+    }
+    match conditions.check(tag, version.modified_ms) {
+        Verdict::Proceed => Ok(()),
+        Verdict::NotModified => Err(OpError::NotModified {
+            etag: tag.to_owned(),
+            modified_ms: version.modified_ms,
+            version: VersionName::shown(bucket, version.id, version.is_null),
+            headers: Box::new(record.headers.clone()),
+        }),
+        Verdict::PreconditionFailed => {
+            let condition = if conditions.if_match.is_some() {
+                "If-Match"
+            } else {
+                "If-Unmodified-Since"
+            };
+            Err(OpError::Precondition { condition })
+        }
+    }
+}

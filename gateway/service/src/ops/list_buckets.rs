@@ -1,0 +1,107 @@
+//! ListBuckets: the buckets of the caller's tenant that the caller may list, sorted by name.
+
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::permit::Action;
+use minikv_model::object::token::Listing;
+
+use crate::ops::door::{self, Shown};
+use crate::ops::{OpContext, OpError};
+use crate::store::Bucket;
+use crate::tenancy::tenant::own_name;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ListBuckets {
+    /// Only names that start with this.
+    pub prefix: String,
+    /// Only buckets of this region.
+    pub region: Option<String>,
+    /// 1 to 10000; none: all buckets.
+    pub max: Option<i32>,
+    /// From the previous page.
+    pub token: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct BucketsPage {
+    /// Sorted by name.
+    pub buckets: Vec<Bucket>,
+    /// For the next page.
+    pub token: Option<String>,
+}
+
+const MAX: i32 = 10_000;
+
+/// The buckets of all tenants that the caller may list.
+pub async fn all_buckets(ctx: &OpContext, caller: &Caller) -> Result<Vec<Bucket>, OpError> {
+    let service = door::open_service(ctx, caller, Action::ListAllMyBuckets, None).await?;
+    let mut all = service.store().kv().all_buckets().await;
+    if let Ok(all) = &mut all {
+        all.retain(|bucket| service.may(Action::ListBucket, bucket));
+    }
+    all.map_err(|error| OpError::kv(error, "", ""))
+}
+
+pub async fn list_buckets(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: ListBuckets,
+) -> Result<BucketsPage, OpError> {
+    let (service, shown) = door::open_listing(ctx, caller).await?;
+    let max = match request.max {
+        None => usize::MAX,
+        Some(max @ 1..=MAX) => max as usize,
+        Some(_) => {
+            return Err(OpError::argument(
+                "max-buckets",
+                format!("max-buckets must be between 1 and {MAX}"),
+            ));
+        }
+    };
+    let listing = Listing {
+        purpose: "buckets",
+        bucket: caller.tenant.0,
+        prefix: &request.prefix,
+        delimiter: "",
+    };
+    let after = match &request.token {
+        None => None,
+        Some(token) => Some(ctx.tokens().open(listing, token).ok_or(OpError::Token)?),
+    };
+    if request
+        .region
+        .as_deref()
+        .is_some_and(|region| region != ctx.region())
+    {
+        return Ok(BucketsPage::default());
+    }
+    let mut all = service
+        .store()
+        .kv()
+        .buckets(caller.tenant)
+        .await
+        .map_err(|error| OpError::kv(error, "", ""))?;
+    all.retain(|bucket| match shown {
+        Shown::All => true,
+        Shown::Listable => service.may(Action::ListBucket, bucket),
+        Shown::Usable => service.may_browse(bucket),
+    });
+    if shown == Shown::Usable && all.is_empty() {
+        return Err(OpError::Denied);
+    }
+    let all = all.into_iter().map(|bucket| Bucket {
+        name: own_name(&bucket.name).to_owned(),
+        ..bucket
+    });
+    let wanted = all.filter(|bucket| {
+        bucket.name.starts_with(&request.prefix)
+            && after
+                .as_ref()
+                .is_none_or(|after| bucket.name.as_bytes() > after.as_slice())
+    });
+    let mut buckets: Vec<Bucket> = wanted.collect();
+    let more = buckets.len() > max;
+    buckets.truncate(max);
+    let last = buckets.last().filter(|_| more);
+    let token = last.map(|last| ctx.tokens().seal(listing, last.name.as_bytes()));
+    Ok(BucketsPage { buckets, token })
+}

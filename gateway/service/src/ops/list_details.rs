@@ -1,0 +1,47 @@
+//! Metadata and tags in a listing: a MinIO extension (`metadata=true`) that `mc find` and
+//! `mc mirror --preserve` rely on.
+//!
+//! Always true: a listing shows them only for objects whose metadata or tags the caller may read directly.
+
+use minikv_model::auth::permit::Action;
+use minikv_model::object::record::ObjectRecord;
+use minikv_model::object::tags::Tags;
+
+use crate::ops::OpError;
+use crate::ops::door::Opened;
+use crate::ops::version::{record_of, tags_of};
+use crate::store::Version;
+
+/// Each is `None` if the caller may not read it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListedDetails {
+    pub record: Option<ObjectRecord>,
+    pub tags: Option<Tags>,
+}
+
+pub(super) fn details_of(
+    bucket: &Opened<'_>,
+    version: &Version,
+) -> Result<Box<ListedDetails>, OpError> {
+    let key = String::from_utf8_lossy(&version.key);
+    let may = |on_newest, on_older| {
+        let action = if version.is_latest {
+            on_newest
+        } else {
+            on_older
+        };
+        match bucket.permit_version(action, &key, version) {
+            Ok(()) => Ok(true),
+            Err(OpError::Denied) => Ok(false),
+            Err(error) => Err(error),
+        }
+    };
+    let may_read = may(Action::GetObject, Action::GetObjectVersion)?;
+    let may_read_tags = may(Action::GetObjectTagging, Action::GetObjectVersionTagging)?;
+    Ok(Box::new(ListedDetails {
+        record: may_read.then(|| record_of(bucket, version)).transpose()?,
+        tags: may_read_tags
+            .then(|| tags_of(bucket, version))
+            .transpose()?,
+    }))
+}

@@ -1,0 +1,163 @@
+//! ListObjectVersions: every version and delete marker, newest first within a key. On a bucket without versioning each
+//! object is its own version `null`.
+
+use bytes::Bytes;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::permit::Action;
+use minikv_model::object::checksum::{Algorithm, Kind};
+
+use crate::ops::list_details::{ListedDetails, details_of};
+use crate::ops::list_objects::{page_size, text};
+use crate::ops::version::listed_record_of;
+use crate::ops::{OpContext, OpError, VersionName, door};
+use crate::store::{ListItem, ListRequest, VersionSelector, Versioning};
+use crate::tenancy::bucket::BucketRef;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ListVersions {
+    pub bucket: BucketRef,
+    /// Only keys that start with this.
+    pub prefix: String,
+    /// Keys are rolled up at the first occurrence of this after the prefix. Empty disables rollup.
+    pub delimiter: String,
+    /// `key-marker`.
+    pub key_marker: Option<String>,
+    /// `version-id-marker`.
+    pub version_marker: Option<String>,
+    /// `max-keys`.
+    pub max: Option<i32>,
+    /// Includes metadata and tags.
+    pub with_details: bool,
+}
+
+/// A version in the response.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VersionLine {
+    pub key: Bytes,
+    pub version: VersionName,
+    /// The newest of its key.
+    pub is_latest: bool,
+    /// A delete marker: no ETag, no size.
+    pub is_marker: bool,
+    /// Without quotes.
+    pub etag: String,
+    pub size: u64,
+    /// Ms since 1970.
+    pub modified_ms: u64,
+    pub checksum: Option<(Algorithm, Kind)>,
+    /// Canonical id; none: the bucket's owner.
+    pub owner: Option<Bytes>,
+    pub storage_class: Bytes,
+    pub details: Option<Box<ListedDetails>>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VersionsReply {
+    /// The requested page size, capped at 1000.
+    pub max: u32,
+    /// Canonical id of the bucket's owner.
+    pub owner: String,
+    /// Sorted.
+    pub versions: Vec<VersionLine>,
+    /// Sorted.
+    pub prefixes: Vec<Bytes>,
+    /// The key and version after which the next page starts. In a versioned bucket, a null version
+    /// is identified by its ID: it may be deleted before the next page is requested, and `null`
+    /// would then not resolve.
+    pub next: Option<(String, Option<VersionName>)>,
+}
+
+pub async fn list_object_versions(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: ListVersions,
+) -> Result<VersionsReply, OpError> {
+    let bucket = door::open(
+        ctx,
+        caller,
+        Action::ListBucketVersions,
+        &request.bucket,
+        None,
+    )
+    .await?;
+    let page = page_size("max-keys", request.max)?;
+    let mut reply = VersionsReply {
+        max: page.asked,
+        owner: bucket.owner.clone(),
+        versions: Vec::new(),
+        prefixes: Vec::new(),
+        next: None,
+    };
+    if page.lines == 0 {
+        return Ok(reply);
+    }
+    let key_marker = request.key_marker.unwrap_or_default();
+    let version_marker = request
+        .version_marker
+        .as_deref()
+        .filter(|marker| !marker.is_empty());
+    if version_marker.is_some() && key_marker.is_empty() {
+        return Err(OpError::argument(
+            "version-id-marker",
+            "A version-id marker cannot be specified without a key marker.",
+        ));
+    }
+    let after_version = match VersionName::select(version_marker)? {
+        VersionSelector::Current => None,
+        VersionSelector::Id(id) => Some(id),
+        // The core continues after an id, so the null version must be looked up.
+        which @ VersionSelector::Null => {
+            let store = bucket.store();
+            let found = store.version(&bucket, key_marker.as_bytes(), &which).await;
+            found
+                .map_err(|error| OpError::kv(error, &bucket.name, &key_marker))?
+                .map(|version| version.id)
+        }
+    };
+    let scan = ListRequest {
+        prefix: request.prefix.into(),
+        delimiter: request.delimiter.into(),
+        after: key_marker.into(),
+        after_version,
+        max: page.lines,
+        versions: true,
+        ..ListRequest::default()
+    };
+    let scanned = bucket
+        .store()
+        .scan(&bucket, scan)
+        .await
+        .map_err(|error| OpError::kv(error, &bucket.name, ""))?;
+    let mut last = None;
+    for item in scanned.items {
+        match item {
+            ListItem::Prefix(prefix) => {
+                last = Some((text(&prefix), None));
+                reply.prefixes.push(prefix);
+            }
+            ListItem::Version(version) => {
+                let name = VersionName::of(version.id, version.is_null);
+                let record = listed_record_of(&bucket, &version)?;
+                let alone = version.is_null && bucket.versioning == Versioning::Off;
+                let place = VersionName::of(version.id, alone);
+                last = Some((text(&version.key), Some(place)));
+                let details = request.with_details.then(|| details_of(&bucket, &version));
+                reply.versions.push(VersionLine {
+                    details: details.transpose()?,
+                    key: version.key,
+                    version: name,
+                    is_latest: version.is_latest,
+                    is_marker: version.is_delete_marker,
+                    etag: version.new.etag,
+                    size: record.size(version.new.size),
+                    modified_ms: version.modified_ms,
+                    storage_class: record.storage_class(),
+                    checksum: record.checksum,
+                    owner: record.owner,
+                });
+            }
+        }
+    }
+    reply.next = last.filter(|_| scanned.next.is_some());
+    Ok(reply)
+}

@@ -1,0 +1,165 @@
+//! ListObjects and ListObjectsV2: keys of a bucket, rolled up at a delimiter.
+
+use bytes::Bytes;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::permit::Action;
+use minikv_model::object::checksum::{Algorithm, Kind};
+use minikv_model::object::listing::PageSize;
+use minikv_model::object::token::Listing;
+
+use crate::ops::list_details::{ListedDetails, details_of};
+use crate::ops::version::listed_record_of;
+use crate::ops::{OpContext, OpError, door};
+use crate::store::{ListItem, ListRequest};
+use crate::tenancy::bucket::BucketRef;
+
+/// Where a page starts.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub enum Start {
+    /// At the beginning.
+    #[default]
+    Beginning,
+    /// After this name (`start-after`, `marker`).
+    After(String),
+    /// Where the previous page ended (`continuation-token`).
+    Token(String),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ListObjects {
+    pub bucket: BucketRef,
+    /// Only keys that start with this.
+    pub prefix: String,
+    /// Keys are rolled up at the first occurrence of this after the prefix. Empty disables rollup.
+    pub delimiter: String,
+    /// Where the page starts.
+    pub start: Start,
+    /// `max-keys`.
+    pub max: Option<i32>,
+    /// Includes metadata and tags.
+    pub with_details: bool,
+}
+
+/// A key in the response.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ObjectLine {
+    pub key: Bytes,
+    /// Without quotes.
+    pub etag: String,
+    pub size: u64,
+    /// Ms since 1970.
+    pub modified_ms: u64,
+    pub checksum: Option<(Algorithm, Kind)>,
+    /// Canonical id; none: the bucket's owner.
+    pub owner: Option<Bytes>,
+    pub storage_class: Bytes,
+    pub details: Option<Box<ListedDetails>>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ObjectsReply {
+    /// The requested page size, capped at 1000.
+    pub max: u32,
+    /// Canonical id of the bucket's owner.
+    pub owner: String,
+    /// Sorted.
+    pub objects: Vec<ObjectLine>,
+    /// Sorted.
+    pub prefixes: Vec<Bytes>,
+    /// More results follow.
+    pub truncated: bool,
+    /// For the next page of V2.
+    pub next_token: Option<String>,
+    /// For the next page of V1.
+    pub next_marker: Option<String>,
+}
+
+/// Keys in the store are UTF-8: they are checked at each write.
+pub(super) fn text(name: &Bytes) -> String {
+    String::from_utf8_lossy(name).into_owned()
+}
+
+/// The page size of a listing.
+pub(super) fn page_size(name: &'static str, asked: Option<i32>) -> Result<PageSize, OpError> {
+    let negative = || {
+        OpError::argument(
+            name,
+            format!("Argument {name} must be an integer between 0 and 2147483647"),
+        )
+    };
+    PageSize::new(asked).ok_or_else(negative)
+}
+
+pub async fn list_objects(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: ListObjects,
+) -> Result<ObjectsReply, OpError> {
+    let bucket = door::open(ctx, caller, Action::ListBucket, &request.bucket, None).await?;
+    let page = page_size("max-keys", request.max)?;
+    let listing = Listing {
+        purpose: "objects",
+        bucket: bucket.id.0,
+        prefix: &request.prefix,
+        delimiter: &request.delimiter,
+    };
+    let after = match request.start {
+        Start::Beginning => Bytes::new(),
+        Start::After(name) => name.into(),
+        Start::Token(token) => ctx
+            .tokens()
+            .open(listing, &token)
+            .ok_or(OpError::Token)?
+            .into(),
+    };
+    let mut reply = ObjectsReply {
+        max: page.asked,
+        owner: bucket.owner.clone(),
+        objects: Vec::new(),
+        prefixes: Vec::new(),
+        truncated: false,
+        next_token: None,
+        next_marker: None,
+    };
+    if page.lines == 0 {
+        return Ok(reply);
+    }
+    let scan = ListRequest {
+        prefix: request.prefix.clone().into(),
+        delimiter: request.delimiter.clone().into(),
+        after,
+        max: page.lines,
+        ..ListRequest::default()
+    };
+    let scanned = bucket
+        .store()
+        .scan(&bucket, scan)
+        .await
+        .map_err(|error| OpError::kv(error, &bucket.name, ""))?;
+    reply.objects.reserve(scanned.items.len());
+    for item in scanned.items {
+        match item {
+            ListItem::Prefix(prefix) => reply.prefixes.push(prefix),
+            ListItem::Version(version) => {
+                let record = listed_record_of(&bucket, &version)?;
+                let details = request.with_details.then(|| details_of(&bucket, &version));
+                reply.objects.push(ObjectLine {
+                    details: details.transpose()?,
+                    key: version.key,
+                    etag: version.new.etag,
+                    size: record.size(version.new.size),
+                    modified_ms: version.modified_ms,
+                    storage_class: record.storage_class(),
+                    checksum: record.checksum,
+                    owner: record.owner,
+                });
+            }
+        }
+    }
+    if let Some(next) = scanned.next {
+        reply.truncated = true;
+        reply.next_token = Some(ctx.tokens().seal(listing, &next.after));
+        reply.next_marker = Some(text(&next.after));
+    }
+    Ok(reply)
+}

@@ -1,0 +1,289 @@
+//! S3 operations, one per file. Each follows the same steps: authorize, plan, stage, commit, reply.
+//!
+//! Operations are typed and independent of HTTP and XML, which `s3/` translates. A simulated client
+//! or another front end calls these functions directly.
+
+mod abort_multipart_upload;
+pub mod access_logs;
+mod bucket_acl;
+mod bucket_logging;
+mod bucket_policy;
+mod bucket_settings;
+mod complete_multipart_upload;
+mod copy_object;
+mod create_bucket;
+mod create_multipart_upload;
+mod default_bucket;
+mod delete_bucket;
+mod delete_object;
+mod delete_objects;
+mod door;
+mod encryption;
+mod error;
+mod explain;
+mod get_object;
+mod get_object_attributes;
+mod get_object_tagging;
+mod head_bucket;
+mod head_object;
+mod lifecycle;
+mod list_buckets;
+mod list_details;
+mod list_multipart_uploads;
+mod list_object_versions;
+mod list_objects;
+mod list_parts;
+#[cfg(test)]
+mod lookups;
+mod new_object;
+mod notification;
+mod object_acl;
+mod object_lock;
+mod object_retention;
+mod public_access;
+mod put_object;
+mod put_object_tagging;
+mod quotas;
+mod range;
+mod reading;
+mod renew_object;
+pub mod replication;
+mod transact;
+mod upload_part;
+mod upload_part_copy;
+mod version;
+mod version_name;
+mod watch_objects;
+
+use std::sync::Arc;
+
+pub use abort_multipart_upload::{AbortMultipartUpload, abort_multipart_upload};
+pub use bucket_acl::{
+    get_bucket_acl, get_ownership_controls, put_bucket_acl, put_ownership_controls,
+};
+pub use bucket_logging::{get_bucket_logging, put_bucket_logging};
+pub use bucket_policy::{
+    delete_bucket_policy, get_bucket_policy, get_bucket_policy_status, put_bucket_policy,
+};
+pub use bucket_settings::{
+    BucketEncryption, change_bucket_tagging, cors_rules, get_bucket_compression, get_bucket_cors,
+    get_bucket_encryption, get_bucket_tagging, get_public_access_block, put_bucket_compression,
+    put_bucket_cors, put_bucket_encryption, put_bucket_tagging, put_bucket_versioning,
+    put_public_access_block,
+};
+pub use complete_multipart_upload::{
+    CompleteMultipartUpload, CompleteReply, complete_multipart_upload,
+};
+pub use copy_object::{CopyObject, CopyReply, CopySource, copy_object};
+pub use create_bucket::{CreateBucketCall, create_bucket};
+pub use create_multipart_upload::{
+    CreateMultipartUpload, CreateUploadReply, create_multipart_upload,
+};
+pub use default_bucket::{DefaultBucket, default_bucket, defaults_to_kv, private_default_bucket};
+pub use delete_bucket::delete_bucket;
+pub use delete_object::{DeleteObject, DeleteReply, delete_object};
+pub use delete_objects::{DeleteObjects, DeleteOutcome, DeleteTarget, delete_objects};
+use door::Vault;
+pub use encryption::random_key;
+pub use error::{Marker, Missing, OpError};
+pub use explain::{Asked, Explained, explain};
+pub use get_object::{GetObject, GetReply, Validator, get_object};
+pub use get_object_attributes::{GetObjectAttributes, ObjectAttributes, get_object_attributes};
+pub use get_object_tagging::get_object_tagging;
+pub use head_bucket::{check, head_bucket};
+pub use head_object::{ObjectHead, head_object};
+pub use lifecycle::{Abort, get_bucket_lifecycle, put_bucket_lifecycle};
+pub use list_buckets::{BucketsPage, ListBuckets, all_buckets, list_buckets};
+pub use list_details::ListedDetails;
+pub use list_multipart_uploads::{ListUploads, UploadLine, UploadsReply, list_multipart_uploads};
+pub use list_object_versions::{ListVersions, VersionLine, VersionsReply, list_object_versions};
+pub use list_objects::{ListObjects, ObjectLine, ObjectsReply, Start, list_objects};
+pub use list_parts::{ListParts, PartLine, PartsReply, list_parts};
+use minikv_model::auth::access_key::KeyStore;
+use minikv_model::auth::principal::Principal;
+use minikv_model::object::acl::Ownership;
+use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::token::TokenKey;
+pub use notification::{get_bucket_notification, put_bucket_notification};
+pub use object_acl::{get_object_acl, put_object_acl};
+pub use object_lock::{get_object_lock_configuration, put_object_lock_configuration};
+pub use object_retention::{
+    get_object_legal_hold, get_object_retention, put_object_legal_hold, put_object_retention,
+};
+use parking_lot::RwLock;
+pub use public_access::{public_access, public_buckets};
+pub use put_object::{PutObject, PutReply, put_object};
+pub use put_object_tagging::put_object_tagging;
+pub use quotas::{Quota, Quotaed, put_quota, usage, usage_of_tenants};
+pub use range::{Begin, MAX_VALUE_BYTES, RangeLine, RangeObjects, RangeReply, range_objects};
+pub use renew_object::{RenewObject, renew_object};
+pub use replication::{
+    LEADS_TO, STORE, delete_bucket_replication, get_bucket_replication, put_bucket_replication,
+};
+pub use transact::{
+    Item, KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, Transact, TransactError, transact,
+};
+pub use upload_part::{PartReply, UploadPart, upload_part};
+pub use upload_part_copy::{PartCopyReply, UploadPartCopy, upload_part_copy};
+pub use version::VersionRef;
+pub use version_name::VersionName;
+pub use watch_objects::{
+    Changes, Endless, ObjectChange, ObjectWatch, WatchObjects, WatchToken, watch_objects,
+};
+
+use crate::outbound::Outbound;
+use crate::store::{Credentials, Store};
+use crate::tenancy::identity::{Identities, SharedRing};
+use crate::tenancy::rates::{RateLimits, Rates};
+
+/// The region reported in responses if none is configured.
+const DEFAULT_REGION: &str = "us-east-1";
+
+/// The state that every operation needs: store, keys and caches. Cheap to clone.
+#[derive(Clone)]
+pub struct OpContext {
+    inner: Arc<Inner>,
+    region: Arc<str>,
+    /// Requests signed for another region are rejected.
+    needs_region: bool,
+    rates: Arc<Rates>,
+    default_ownership: Ownership,
+}
+
+struct Inner {
+    vault: Vault,
+    keys: Arc<KeyStore>,
+    tokens: TokenKey,
+    ring: SharedRing,
+    identities: Identities,
+    rules: lifecycle::RulesRead,
+    logs: access_logs::AccessLogs,
+    outbound: Outbound,
+    replications: replication::Replications,
+}
+
+impl OpContext {
+    /// `root` becomes the first access key.
+    pub fn new(store: Store, root: &Credentials, ring: KeyRing) -> OpContext {
+        let keys = Arc::new(KeyStore::new());
+        keys.put(
+            &root.access_key,
+            &root.secret_key,
+            Principal::root(&root.access_key),
+        );
+        let tokens = TokenKey::derive(root.secret_key.as_bytes());
+        let ring: SharedRing = Arc::new(RwLock::new(Arc::new(ring)));
+        let identities = Identities::new(store.kv().clone(), keys.clone(), ring.clone());
+        let outbound = Outbound::new(store.kv().clone(), ring.clone());
+        OpContext {
+            inner: Arc::new(Inner {
+                vault: Vault::new(store),
+                keys,
+                tokens,
+                ring,
+                identities,
+                rules: lifecycle::RulesRead::default(),
+                logs: access_logs::AccessLogs::default(),
+                outbound,
+                replications: replication::Replications::default(),
+            }),
+            region: DEFAULT_REGION.into(),
+            needs_region: false,
+            rates: Arc::new(Rates::new(RateLimits::default())),
+            default_ownership: Ownership::BucketOwnerEnforced,
+        }
+    }
+
+    pub fn with_default_ownership(mut self, ownership: Ownership) -> OpContext {
+        self.default_ownership = ownership;
+        self
+    }
+
+    /// The object ownership of a new bucket if the request does not specify one.
+    pub fn default_ownership(&self) -> Ownership {
+        self.default_ownership
+    }
+
+    pub fn with_rates(mut self, limits: RateLimits) -> OpContext {
+        self.rates = Arc::new(Rates::new(limits));
+        self
+    }
+
+    /// The request rate limits.
+    pub fn rates(&self) -> &Rates {
+        &self.rates
+    }
+
+    /// With `Some`, requests signed for another region are rejected.
+    pub fn in_region(mut self, region: Option<&str>) -> OpContext {
+        if let Some(region) = region {
+            (self.region, self.needs_region) = (region.into(), true);
+        }
+        self
+    }
+
+    /// The region of every bucket.
+    pub fn region(&self) -> &str {
+        &self.region
+    }
+
+    pub fn region_name(&self) -> Arc<str> {
+        self.region.clone()
+    }
+
+    /// The only region that requests may be signed for.
+    pub fn required_region(&self) -> Option<&str> {
+        self.needs_region.then_some(&*self.region)
+    }
+
+    /// The time used to validate signatures, in seconds since 1970.
+    pub fn now(&self) -> u64 {
+        self.inner.vault.now_ms() / 1_000
+    }
+
+    /// Milliseconds since 1970.
+    pub fn now_ms(&self) -> u64 {
+        self.inner.vault.now_ms()
+    }
+
+    /// The lookups made since the previous call.
+    #[cfg(test)]
+    pub(crate) fn take_lookups(&self) -> crate::store::Lookups {
+        self.inner.vault.take_lookups()
+    }
+
+    /// Users, access keys and policies of the directory.
+    pub fn identities(&self) -> &Identities {
+        &self.inner.identities
+    }
+
+    /// The targets that this server sends events to.
+    pub fn outbound(&self) -> &Outbound {
+        &self.inner.outbound
+    }
+
+    /// Access keys. Keys from the directory are included only if they are cached.
+    pub fn keys(&self) -> &Arc<KeyStore> {
+        &self.inner.keys
+    }
+
+    /// The current master keys.
+    pub fn ring(&self) -> Arc<KeyRing> {
+        self.inner.ring.read().clone()
+    }
+
+    /// Replaces the master keys. Calls in progress keep the old ones.
+    pub fn replace_ring(&self, ring: KeyRing) {
+        *self.inner.ring.write() = Arc::new(ring);
+    }
+
+    /// Ends all bucket watches, for shutdown.
+    pub fn end_watches(&self) {
+        self.inner.vault.end_watches();
+    }
+
+    /// Encrypts and decrypts continuation tokens.
+    pub fn tokens(&self) -> &TokenKey {
+        &self.inner.tokens
+    }
+}

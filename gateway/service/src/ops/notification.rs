@@ -1,0 +1,82 @@
+//! GetBucketNotificationConfiguration and PutBucketNotificationConfiguration: which targets are
+//! notified of changes in a bucket.
+//!
+//! Always true: a new rule starts at the moment it is set, and an existing rule continues from its
+//! current position.
+
+use minikv_cluster::kv::ORIGINS;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::permit::Action;
+use minikv_model::object::notification::{Rule, check, replacing};
+
+use crate::ops::bucket_settings::{change_settings, require_version, settings_of};
+use crate::ops::{OpContext, OpError, door};
+use crate::tenancy::bucket::BucketRef;
+
+pub async fn get_bucket_notification(
+    ctx: &OpContext,
+    caller: &Caller,
+    asked: &BucketRef,
+) -> Result<Vec<Rule>, OpError> {
+    let bucket = door::open(ctx, caller, Action::GetBucketNotification, asked, None).await?;
+    Ok(settings_of(&bucket)?.notifications)
+}
+
+/// Replaces all rules of a bucket. The first rule enables the change feed.
+pub async fn put_bucket_notification(
+    ctx: &OpContext,
+    caller: &Caller,
+    asked: &BucketRef,
+    rules: &[Rule],
+) -> Result<(), OpError> {
+    let bucket = door::open(ctx, caller, Action::PutBucketNotification, asked, None).await?;
+    let exact_put =
+        rules.iter().any(Rule::needs_origins) || bucket.store().kv().cluster_version() >= ORIGINS;
+    let with_meaning = |rule: &Rule| Rule {
+        exact_put,
+        ..rule.clone()
+    };
+    let mut rules: Vec<Rule> = rules.iter().map(with_meaning).collect();
+    check(&rules)?;
+    if exact_put {
+        require_version(&bucket, ORIGINS).await?;
+    }
+    let failed = |error| OpError::kv(error, &bucket.name, "");
+    for rule in &rules {
+        let target = rule.target()?;
+        let allowed = ctx.outbound().allows(target, bucket.tenant).await;
+        let allowed = allowed.map_err(failed)?;
+        if allowed == Some(false) {
+            return Err(OpError::argument(
+                "Queue",
+                format!(
+                    "Unable to validate the following destination configurations: {}: the target {target} is restricted to other tenants. \
+                     The server's operator can allow yours: minikv target add {target} --url URL --tenant TENANT",
+                    rule.arn
+                ),
+            ));
+        }
+        if allowed.is_none() {
+            return Err(OpError::argument(
+                "Queue",
+                format!(
+                    "Unable to validate the following destination configurations: {}: there is no target {target}. An administrator \
+                     can add it: minikv target add {target} --url URL",
+                    rule.arn
+                ),
+            ));
+        }
+    }
+    if !rules.is_empty() {
+        let now = bucket.store().kv().feed_now().await.map_err(failed)?;
+        for rule in &mut rules {
+            rule.since = now.clone();
+        }
+    }
+    change_settings(&bucket, |settings| {
+        settings.notifications = replacing(&settings.notifications, &rules);
+    })
+    .await?;
+    ctx.outbound().look();
+    Ok(())
+}

@@ -1,0 +1,46 @@
+//! Reports which buckets are public, for the console.
+//!
+//! Elsewhere: what counts as public (`auth::public_access`).
+
+use std::collections::BTreeMap;
+
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::permit::Action;
+use minikv_model::auth::principal::Role;
+use minikv_model::auth::public_access::PublicAccess;
+
+use crate::ops::{ListBuckets, OpContext, OpError, all_buckets, door, list_buckets};
+use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::tenant::own_name;
+
+/// For a caller that may list the bucket or read its policy.
+pub async fn public_access(
+    ctx: &OpContext,
+    caller: &Caller,
+    asked: &BucketRef,
+) -> Result<PublicAccess, OpError> {
+    let bucket = door::find(ctx, caller, asked).await?;
+    let permit = |action: Action| bucket.store_for(action, None);
+    permit(Action::GetBucketPolicy).or_else(|_| permit(Action::ListBucket))?;
+    Ok(PublicAccess::of(&bucket.name, bucket.rules()))
+}
+
+/// The public buckets among those that the caller may list, keyed by name. For root, those of all
+/// tenants.
+pub async fn public_buckets(
+    ctx: &OpContext,
+    caller: &Caller,
+) -> Result<BTreeMap<String, PublicAccess>, OpError> {
+    let service = door::open_service(ctx, caller, Action::ListAllMyBuckets, None).await?;
+    let buckets = if caller.role == Role::Root {
+        all_buckets(ctx, caller).await?
+    } else {
+        let page = list_buckets(ctx, caller, ListBuckets::default()).await?;
+        page.buckets
+    };
+    let public = buckets.into_iter().filter_map(|bucket| {
+        let access = PublicAccess::of(own_name(&bucket.name), &service.rules_of(&bucket));
+        (access.read || access.write).then_some((bucket.name, access))
+    });
+    Ok(public.collect())
+}

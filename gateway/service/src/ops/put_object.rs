@@ -1,0 +1,188 @@
+//! PutObject: a body becomes the newest version of a key.
+
+use std::time::Duration;
+
+use minikv_model::auth::caller::Caller;
+use minikv_model::object::acl;
+use minikv_model::object::checksum::Checksum;
+use minikv_model::object::encryption::{Asked, Guard};
+use minikv_model::object::labels::Labels;
+use minikv_model::object::metadata::UserMetadata;
+use minikv_model::object::name::ObjectKey;
+use minikv_model::object::record::{ContentHeaders, ObjectRecord};
+use minikv_model::object::tags::Tags;
+
+use crate::ops::encryption::{self, Guarded};
+use crate::ops::lifecycle;
+use crate::ops::new_object::{self, NewObject, Wanted};
+use crate::ops::object_lock::{check_lock, needs_checksum};
+use crate::ops::{OpContext, OpError, VersionName};
+use crate::store::payload::Payload;
+use crate::store::{
+    Coding, Conditions, Hashing, Lock, NewContent, NewVersion, Revision, Room, Taken,
+};
+use crate::tenancy::bucket::BucketRef;
+
+pub struct PutObject {
+    pub bucket: BucketRef,
+    pub key: String,
+    pub headers: ContentHeaders,
+    pub metadata: UserMetadata,
+    pub labels: Labels,
+    pub tags: Tags,
+    pub acl: acl::Asked,
+    pub lock: Lock,
+    pub encryption: Asked,
+    /// Checked when the write is applied.
+    pub conditions: Conditions,
+    /// The object is deleted after this time unless it is renewed. S3 has no equivalent.
+    pub ttl: Option<Duration>,
+    pub payload: Payload,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PutReply {
+    /// Without quotes.
+    pub etag: String,
+    pub checksum: Checksum,
+    pub size: u64,
+    /// How it is encrypted, if it is.
+    pub guard: Option<Guard>,
+    /// `None` if the bucket has never had versioning.
+    pub version: Option<VersionName>,
+    pub revision: Revision,
+    /// `x-amz-expiration`: when a lifecycle rule deletes it.
+    pub expiration: Option<String>,
+}
+
+impl PutObject {
+    pub(super) fn wanted(&self) -> Wanted<'_> {
+        Wanted {
+            bucket: &self.bucket,
+            key: &self.key,
+            tags: &self.tags,
+            lock: &self.lock,
+            acl: &self.acl,
+            expires: self.ttl.is_some(),
+        }
+    }
+}
+
+/// An object whose data is stored. It is invisible until it is committed.
+pub(super) struct StoredObject {
+    pub key: ObjectKey,
+    pub new: NewVersion,
+    pub content: NewContent,
+    checksum: Checksum,
+    size: u64,
+    guard: Option<Guard>,
+    tags: Tags,
+    conditions: Conditions,
+}
+
+pub async fn put_object(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: PutObject,
+) -> Result<PutReply, OpError> {
+    let object = new_object::open(ctx, caller, request.wanted()).await?;
+    check_lock(&object.bucket, &request.lock)?;
+    needs_checksum(&object.bucket, &request.lock, &request.payload.claims)?;
+    let StoredObject {
+        key,
+        new,
+        content,
+        checksum,
+        size,
+        guard,
+        tags,
+        conditions,
+    } = store(ctx, &object, request).await?;
+    let (bucket, etag) = (&object.bucket, new.etag.clone());
+    let kv = bucket.store().kv();
+    let written = kv.put(bucket, key.to_bytes(), new, content, conditions);
+    let written = written.await;
+    let written = written.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
+    Ok(PutReply {
+        etag,
+        checksum,
+        size,
+        guard,
+        version: VersionName::written(bucket, &written),
+        revision: written.revision(),
+        expiration: lifecycle::expiration(
+            ctx,
+            bucket,
+            key.as_str().as_bytes(),
+            &tags,
+            size,
+            written.modified_ms,
+        ),
+    })
+}
+
+/// Stores the bytes of an object that the caller may write.
+pub(super) async fn store(
+    ctx: &OpContext,
+    object: &NewObject<'_>,
+    request: PutObject,
+) -> Result<StoredObject, OpError> {
+    let NewObject { bucket, owner, acl } = object;
+    let key = ObjectKey::new(request.key)?;
+    let guarded = encryption::guard(ctx, bucket, &key, &request.encryption)?;
+    let (store, name) = (bucket.store(), key.to_bytes());
+
+    let open = |declared| {
+        store
+            .kv()
+            .open_stage(bucket, name.clone(), declared, &request.conditions)
+    };
+    let coding = Coding {
+        sealer: guarded.as_ref().map(Guarded::sealer),
+        codec: bucket.codec()?,
+    };
+    let needs = Room::of_object(coding.stored_len(&request.payload));
+    let has_room = store.kv().check_room(bucket, &name, needs).await;
+    has_room.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
+    let taken = store
+        .take(request.payload, Hashing::default(), coding, open)
+        .await;
+    let taken = taken.map_err(|error| OpError::intake(error, &bucket.name, key.as_str()))?;
+    let stored_len = taken.stored_len();
+    let Taken {
+        content,
+        digests,
+        compression,
+    } = taken;
+
+    let (checksum, size) = (digests.checksum, digests.len);
+    let guard = guarded.as_ref().map(Guarded::guard);
+    let etag = encryption::etag(guard.as_ref(), &digests.md5);
+    let record = ObjectRecord {
+        headers: request.headers,
+        metadata: request.metadata,
+        checksum: Some(checksum.clone()),
+        owner: owner.clone(),
+        encryption: guarded.map(|guarded| guarded.of(size)),
+        compression,
+        labels: request.labels,
+    };
+    let new = NewVersion {
+        etag,
+        size: stored_len,
+        meta: record.encode(),
+        tags: acl.encode_with(&request.tags),
+        lock: request.lock,
+        ttl: request.ttl,
+    };
+    Ok(StoredObject {
+        key,
+        new,
+        content,
+        checksum,
+        size,
+        guard,
+        tags: request.tags,
+        conditions: request.conditions,
+    })
+}

@@ -1,0 +1,151 @@
+//! Reads a version's data as clients see it: selects the decoding stages (`store/fetch`) and
+//! describes the layout at each stage.
+
+use std::ops::Range;
+
+use minikv_model::object::compression::{self, Codec};
+use minikv_model::object::encryption::keys::{CustomerKey, KeySalt};
+use minikv_model::object::encryption::pieces;
+use minikv_model::object::record::{ObjectRecord, PartRecord};
+
+use crate::ops::door::Opened;
+use crate::ops::{OpContext, OpError, encryption};
+use crate::store::{Content, KvError, Part, Stage, Unpacked, Unsealed, Version};
+
+/// A version whose bytes are read.
+pub(super) struct Readable<'a> {
+    pub bucket: &'a Opened<'a>,
+    pub version: &'a Version,
+    pub record: &'a ObjectRecord,
+    /// Empty if they were not looked up yet.
+    pub parts: &'a [Part],
+    /// The client's key, already validated, if the version needs one.
+    pub customer_key: Option<&'a CustomerKey>,
+}
+
+impl Readable<'_> {
+    /// Reads `range` of the plaintext.
+    pub async fn read(&self, ctx: &OpContext, range: Range<u64>) -> Result<Content, OpError> {
+        if self.record.encryption.is_none() && self.record.compression.is_none() {
+            let content = self.bucket.store().fetch(self.version, range).await;
+            return content.map_err(|error| self.failed(error));
+        }
+        // Boxed, so that the future for reading plain objects stays small.
+        Box::pin(self.decode(ctx, range)).await
+    }
+
+    async fn decode(&self, ctx: &OpContext, range: Range<u64>) -> Result<Content, OpError> {
+        let (version, record) = (self.version, self.record);
+        let data_key = match &record.encryption {
+            None => None,
+            Some(encryption) => {
+                let (bucket, key) = (version.bucket.0, &version.key);
+                let customer_key = self.customer_key;
+                Some(encryption::unwrap(
+                    ctx,
+                    encryption,
+                    bucket,
+                    key,
+                    customer_key,
+                )?)
+            }
+        };
+        let stretches = self.stretches().await?;
+        let sealed = || stretches.iter().map(Stretch::sealed).collect();
+        let packed = || stretches.iter().map(Stretch::packed).collect();
+        let key = String::from_utf8_lossy(&version.key).into_owned();
+
+        let stored = self.bucket.store().stored(version);
+        let content = match (data_key, record.compression) {
+            (None, _) => Unpacked::new(stored, packed(), key).read(range).await,
+            (Some(data_key), None) => {
+                let opened = Unsealed::new(stored, data_key, sealed(), key);
+                opened.read(range).await
+            }
+            (Some(data_key), Some(_)) => {
+                let opened = Unsealed::new(stored, data_key, sealed(), key.clone());
+                Unpacked::new(opened, packed(), key).read(range).await
+            }
+        };
+        content.map_err(|error| self.failed(error))
+    }
+
+    async fn stretches(&self) -> Result<Vec<Stretch>, OpError> {
+        let (version, record) = (self.version, self.record);
+        if version.parts == 0 {
+            return Ok(vec![Stretch::of_object(record, version.new.size)]);
+        }
+        let looked_up;
+        let parts = match self.parts.is_empty() {
+            true => {
+                let parts = self.bucket.store().version_parts(version).await;
+                looked_up = parts.map_err(|error| self.failed(error))?;
+                &looked_up
+            }
+            false => self.parts,
+        };
+        let stretch = |part: &Part| {
+            let stretch = Stretch::of_part(part, record.encryption.is_some());
+            stretch.map_err(|what| {
+                let what = format!("part {}: {what}", part.number);
+                self.failed(KvError::Damaged(what))
+            })
+        };
+        parts.iter().map(stretch).collect()
+    }
+
+    fn failed(&self, error: KvError) -> OpError {
+        let key = String::from_utf8_lossy(&self.version.key);
+        OpError::reading(error, &self.bucket.name, &key)
+    }
+}
+
+/// The layout of an object, or of one part, at each decoding stage.
+struct Stretch {
+    /// Number and salt of an encrypted part.
+    part: Option<(u32, KeySalt)>,
+    codec: Option<Codec>,
+    /// The size after decryption.
+    opened: u64,
+    /// The size after decryption and decompression.
+    plain: u64,
+}
+
+impl Stretch {
+    fn of_object(record: &ObjectRecord, stored: u64) -> Stretch {
+        Stretch {
+            part: None,
+            codec: record.compression.and_then(|compression| compression.codec),
+            opened: record.unsealed(stored),
+            plain: record.size(stored),
+        }
+    }
+
+    fn of_part(part: &Part, encrypted: bool) -> Result<Stretch, String> {
+        let record = PartRecord::decode(&part.meta).map_err(|error| error.to_string())?;
+        if encrypted && record.salt.is_none() {
+            return Err("it has no salt".to_owned());
+        }
+        Ok(Stretch {
+            part: record.salt.map(|salt| (part.number, salt)),
+            codec: record.compression.and_then(|compression| compression.codec),
+            opened: record.unsealed(part.size),
+            plain: record.size(part.size),
+        })
+    }
+
+    fn sealed(&self) -> pieces::Stretch {
+        pieces::Stretch {
+            part: self.part,
+            plain: self.opened,
+        }
+    }
+
+    fn packed(&self) -> compression::Stretch {
+        compression::Stretch {
+            codec: self.codec,
+            plain: self.plain,
+            packed: self.opened,
+        }
+    }
+}

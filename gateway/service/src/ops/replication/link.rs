@@ -1,0 +1,184 @@
+//! A replication link: a source bucket and the destination bucket that receives its versions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use http::Method;
+use minikv_cluster::kv::{Bucket, FeedToken};
+use minikv_model::auth::caller::{Caller, RequestFacts};
+use minikv_model::auth::principal::Principal;
+use minikv_model::object::replica::Origin;
+use minikv_model::object::replication::{Destination, Rule};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{MutexGuard, OnceCell};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::SiteCounts;
+use super::carrier::Tries;
+use super::failure::CarryError;
+use crate::ops::OpContext;
+use crate::outbound::store::{Answer, Ask, Store, StoreError};
+use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::tenant::own_name;
+
+/// The user name that the source bucket's policies see.
+const READER: &str = "s3-replication";
+const TURNS: usize = 1024;
+/// Another node may have replicated changes from this period before this node took over.
+const OVERLAP_MS: u64 = 10_000;
+
+pub struct Link {
+    pub ctx: OpContext,
+    /// The key of its row in group 0, and of its delivery queue's row.
+    pub name: String,
+    pub bucket: Bucket,
+    pub to: Destination,
+    pub store: Store,
+    pub origin: Origin,
+    pub counts: Arc<SiteCounts>,
+    pub(super) tries: Mutex<Tries>,
+    rules: RwLock<Arc<Vec<Rule>>>,
+    takes_locks: OnceCell<bool>,
+    /// Storage classes that the destination does not support.
+    pub(super) rejected_classes: Mutex<BTreeSet<String>>,
+    /// Serializes the versions of each key.
+    turns: Vec<tokio::sync::Mutex<()>>,
+    /// Set during a resync: `true` if it was requested explicitly, `false` if a rule requires it.
+    resyncs: Mutex<Option<bool>>,
+    /// Changes were lost from the feed, and the resync that recovers them has not started.
+    has_missed: AtomicBool,
+    /// Changes before this time may already be at the destination.
+    unsure_until_ms: AtomicU64,
+}
+
+impl Link {
+    pub fn new(
+        ctx: &OpContext,
+        name: &str,
+        bucket: Bucket,
+        (to, store): (Destination, Store),
+        origin: Origin,
+    ) -> Link {
+        Link {
+            name: name.to_owned(),
+            counts: ctx.replications().site(&to.site),
+            bucket,
+            to,
+            store,
+            origin,
+            tries: Mutex::default(),
+            rules: RwLock::default(),
+            takes_locks: OnceCell::new(),
+            rejected_classes: Mutex::default(),
+            turns: (0..TURNS).map(|_| tokio::sync::Mutex::default()).collect(),
+            resyncs: Mutex::default(),
+            has_missed: AtomicBool::new(false),
+            unsure_until_ms: AtomicU64::new(ctx.now_ms() + OVERLAP_MS),
+            ctx: ctx.clone(),
+        }
+    }
+
+    /// Returns whether the rules changed.
+    pub fn set_rules(&self, rules: Vec<Rule>) -> bool {
+        let mut known = self.rules.write();
+        let are_others = **known != rules;
+        if are_others {
+            *known = Arc::new(rules);
+        }
+        are_others
+    }
+
+    pub fn rules(&self) -> Arc<Vec<Rule>> {
+        self.rules.read().clone()
+    }
+
+    /// The bucket's name as its owner knows it.
+    pub fn own_name(&self) -> &str {
+        own_name(&self.bucket.name)
+    }
+
+    pub fn bucket_ref(&self) -> BucketRef {
+        BucketRef::named(self.own_name())
+    }
+
+    /// A caller that reads on behalf of the bucket owner.
+    pub fn reader(&self) -> Caller {
+        let tenant = self.bucket.name.split_once('/').map(|(tenant, _)| tenant);
+        let reader = Principal::user(READER, self.bucket.tenant, &self.bucket.owner);
+        let facts = RequestFacts::of_server(self.ctx.region_name(), self.ctx.now());
+        Caller::new(Arc::new(reader.with_own_names(tenant)), facts)
+    }
+
+    pub async fn ask(&self, ask: Ask) -> Result<Answer, StoreError> {
+        Box::pin(self.store.call(ask)).await
+    }
+
+    /// Locks a key, so that no other task replicates its versions concurrently.
+    pub async fn turn(&self, key: &[u8]) -> MutexGuard<'_, ()> {
+        self.turns[xxh3_64(key) as usize % TURNS].lock().await
+    }
+
+    /// Whether the destination bucket has object lock. Queried once.
+    pub async fn takes_locks(&self) -> Result<bool, CarryError> {
+        let ask = || async {
+            let ask = Ask::bucket(Method::GET, &self.to.bucket).query("object-lock", "");
+            let error = match self.ask(ask).await {
+                Ok(answer) => return Ok(answer.xml().text_of("ObjectLockEnabled") == "Enabled"),
+                Err(error) => error,
+            };
+            let is_refused = error
+                .status()
+                .is_some_and(|status| status.is_client_error());
+            if error.code() == "AccessDenied" {
+                tracing::warn!(bucket = %self.bucket.name, to = %self.to.site, "retention and legal holds are not replicated: the site's access key lacks s3:GetBucketObjectLockConfiguration");
+            }
+            let error = CarryError::from(error);
+            // Not every store supports this call or allows every user to make it.
+            match is_refused && error.most_tries().is_some() {
+                true => Ok(false),
+                false => Err(error),
+            }
+        };
+        self.takes_locks.get_or_try_init(ask).await.copied()
+    }
+
+    pub fn begin_resync(&self, is_asked: bool) {
+        *self.resyncs.lock() = Some(is_asked);
+        self.has_missed.store(false, Ordering::Release);
+    }
+
+    /// Records that changes were lost. Newer changes must not be written above them before a resync
+    /// has started.
+    pub fn miss(&self) {
+        self.has_missed.store(true, Ordering::Release);
+        *self.resyncs.lock() = Some(true);
+    }
+
+    pub fn end_resync(&self) {
+        if self.has_missed.load(Ordering::Acquire) {
+            return;
+        }
+        let until = self.ctx.now_ms() + OVERLAP_MS;
+        self.unsure_until_ms.store(until, Ordering::Release);
+        *self.resyncs.lock() = None;
+    }
+
+    /// Returns `None` if no resync is running.
+    pub fn resyncs(&self) -> Option<bool> {
+        *self.resyncs.lock()
+    }
+
+    /// Whether a change made at this time may already be at the destination.
+    pub fn is_unsure(&self, time_ms: u64) -> bool {
+        time_ms < self.unsure_until_ms.load(Ordering::Acquire)
+    }
+}
+
+/// The earliest feed position at which any of the rules starts.
+pub fn beginning(rules: &[Rule]) -> FeedToken {
+    let since = rules.iter().map(|rule| rule.since.clone());
+    since
+        .reduce(|one, other| one.earlier(&other))
+        .unwrap_or_default()
+}

@@ -1,0 +1,434 @@
+//! Sends a version to the destination: content, headers, metadata, tags and lock.
+//!
+//! ```text
+//!   one piece                       GET ──> PUT, with its checksum
+//!   uploaded in parts               each part ──> the same part there, so that the ETag stays
+//!   one piece that is very large    byte ranges ──> parts
+//! ```
+//! Always true:
+//! * data is streamed, not buffered in memory. Encrypted and compressed objects are sent as
+//!   plaintext over the site's connection;
+//! * the destination verifies the data against the checksum computed when the version was written
+//!   at the source. If it does not support that algorithm, it verifies the MD5 of each part;
+//! * a failed upload leaves no parts behind.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use futures::future::BoxFuture;
+use futures::{StreamExt, TryStreamExt, stream};
+use http::{HeaderMap, Method};
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::Frame;
+use minikv_cluster::kv::{KeyChange, KvError, Revision};
+use minikv_model::object::checksum::{Algorithm, Checksum, Kind, Running};
+use minikv_model::object::etag::unquoted;
+use minikv_model::object::get_plan::AskedRange;
+use minikv_model::object::replica::is_tagged_replica;
+use minikv_model::object::replication::{Rule, rule_for};
+use parking_lot::Mutex;
+
+use super::failure::CarryError;
+use super::headers::Sent;
+use super::link::Link;
+use crate::ops::head_object::{FoundObject, find, permit};
+use crate::ops::version::{parts_of, tags_of};
+use crate::ops::{GetObject, ObjectHead, OpError, get_object};
+use crate::outbound::client::Outgoing;
+use crate::outbound::store::{Answer, Ask};
+use crate::outbound::xml::escaped;
+use crate::store::Content;
+
+/// Larger objects are sent in parts, so that a broken connection does not restart the whole
+/// transfer.
+const LARGEST_PUT: u64 = 64 << 20;
+const OWN_PART: u64 = 16 << 20;
+/// The number of parts of one version that are sent concurrently.
+const AT_ONCE: usize = 4;
+/// S3's limit for one object.
+const MAX_TAGS: usize = 10;
+
+/// A version at the source.
+#[derive(Clone, Copy, Debug)]
+pub struct Source<'a> {
+    pub key: &'a str,
+    /// The version ID that clients see.
+    pub version: &'a str,
+    pub revision: Revision,
+}
+
+/// Why a version is being considered, which determines the rules that apply.
+#[derive(Clone, Copy, Debug)]
+pub enum Cause<'a> {
+    /// A write or a delete marker. Rules that existed at that time apply.
+    Change(&'a KeyChange),
+    /// A resync. All rules apply if it was requested; otherwise only those that replicate existing
+    /// objects.
+    Walk { is_asked: bool },
+}
+
+impl Cause<'_> {
+    pub fn counts(self, rule: &Rule) -> bool {
+        match self {
+            Cause::Change(change) => rule.since.is_before(change),
+            Cause::Walk { is_asked } => is_asked || rule.has_existing == Some(true),
+        }
+    }
+}
+
+/// How a version is split into parts.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Cut {
+    /// The part numbers.
+    numbers: Vec<u32>,
+    /// If set, the parts are ranges of `OWN_PART` bytes. Otherwise they are the parts that the
+    /// client uploaded.
+    is_own: bool,
+}
+
+impl Cut {
+    /// `parts` holds the version's part numbers, if any. Returns `None` if the version is sent in
+    /// one piece.
+    fn of(parts: Vec<u32>, size: u64, checksum: Option<&Checksum>) -> Option<Cut> {
+        if !parts.is_empty() {
+            return Some(Cut {
+                numbers: parts,
+                is_own: false,
+            });
+        }
+        // Only some checksums can be verified when a version is assembled from ranges.
+        let is_joined =
+            checksum.is_some_and(|sum| sum.algorithm.default_kind() == Kind::FullObject);
+        (size > LARGEST_PUT && is_joined).then(|| Cut {
+            numbers: (1..=size.div_ceil(OWN_PART) as u32).collect(),
+            is_own: true,
+        })
+    }
+}
+
+/// A multipart upload at the destination.
+#[derive(Clone, Copy)]
+struct Upload<'a> {
+    source: Source<'a>,
+    id: &'a str,
+    cut: &'a Cut,
+    /// The object's size in bytes.
+    size: u64,
+    /// The object's checksum, if the upload was created with its algorithm. Every part then needs a checksum, too.
+    checksum: Option<&'a Checksum>,
+}
+
+/// The byte range of a part. Parts are numbered from 1.
+fn stretch(number: u32, size: u64) -> Range<u64> {
+    let start = u64::from(number - 1) * OWN_PART;
+    start..(start + OWN_PART).min(size)
+}
+
+/// The error that interrupted the local read while its data was being streamed to the destination.
+type Fault = Arc<Mutex<Option<KvError>>>;
+
+fn outgoing(content: Content, fault: Fault) -> Outgoing {
+    match content {
+        Content::Bytes(bytes) => Full::new(bytes)
+            .map_err(|never| match never {})
+            .boxed_unsync(),
+        Content::Stream { first, rest, .. } => {
+            let all = stream::once(async { Ok(first) }).chain(rest);
+            let frames = all.map_ok(Frame::data).map_err(move |error: KvError| {
+                let told = io::Error::other(error.to_string());
+                *fault.lock() = Some(error);
+                told
+            });
+            StreamBody::new(frames).boxed_unsync()
+        }
+    }
+}
+
+impl Link {
+    async fn stream(&self, ask: Ask, content: Content, key: &str) -> Result<Answer, CarryError> {
+        let (len, fault) = (content.len(), Fault::default());
+        let body = outgoing(content, fault.clone());
+        let sent = self.ask(ask.stream(body, len)).await;
+        let fault = fault.lock().take();
+        match (sent, fault) {
+            (Err(_), Some(fault)) => Err(OpError::reading(fault, self.own_name(), key).into()),
+            (sent, _) => Ok(sent?),
+        }
+    }
+
+    fn get(&self, source: Source<'_>) -> GetObject {
+        GetObject {
+            bucket: self.bucket_ref(),
+            key: source.key.to_owned(),
+            version: Some(source.version.to_owned()),
+            ..GetObject::default()
+        }
+    }
+
+    /// Sends a version if a rule matches it. Returns whether it was sent.
+    pub async fn send(&self, source: Source<'_>, cause: Cause<'_>) -> Result<bool, CarryError> {
+        let (asked, reader) = (self.get(source), self.reader());
+        let access = permit(&self.ctx, &reader, &asked).await?;
+        let FoundObject { version, head, .. } = find(&self.ctx, &access, &asked).await?;
+        // The null version has since been replaced.
+        let is_other = head.revision != source.revision;
+        if is_other || head.is_replica {
+            return Ok(false);
+        }
+        let tags = tags_of(&access.bucket, &version)?;
+        if is_tagged_replica(&tags, &self.bucket.name, source.key) {
+            return Ok(false);
+        }
+        let rules = self.rules();
+        let rules = rules.iter().filter(|rule| cause.counts(rule));
+        let Some(rule) = rule_for(rules, source.key.as_bytes(), &tags) else {
+            return Ok(false);
+        };
+        let lock = match head.lock.retention.is_some() || head.lock.hold.is_some() {
+            true if self.takes_locks().await? => Some(&head.lock),
+            _ => None,
+        };
+        let bucket = &self.to.bucket;
+        let mark = self.origin.mark(source.revision, bucket, source.key);
+        let class = rule
+            .storage_class
+            .as_deref()
+            .or(head.record.labels.special_class());
+        let mut sent = Sent {
+            record: &head.record,
+            tags: &tags,
+            lock,
+            storage_class: class.filter(|class| !self.rejected_classes.lock().contains(*class)),
+            mark: &mark,
+            is_mark_a_tag: false,
+        };
+        let parts = parts_of(&access.bucket, &version).await?;
+        let parts = parts.iter().map(|part| part.number).collect();
+        let cut = Cut::of(parts, head.size, head.record.checksum.as_ref());
+        loop {
+            let headers = sent.headers(self.ctx.now_ms());
+            let done = match &cut {
+                None => self.put(source, &head, headers).await,
+                Some(cut) => self.upload(source, &head, headers, cut).await,
+            };
+            let Err(CarryError::Store(error)) = &done else {
+                return done.map(|()| true);
+            };
+            match (error.code(), sent.storage_class) {
+                ("MetadataTooLarge", _) if !sent.is_mark_a_tag && tags.len() < MAX_TAGS => {
+                    sent.is_mark_a_tag = true
+                }
+                ("InvalidStorageClass", Some(class)) => {
+                    if self.rejected_classes.lock().insert(class.to_owned()) {
+                        tracing::warn!(bucket = %self.bucket.name, to = %self.to.site, class, "the site rejects this storage class; replicas get its default class");
+                    }
+                    sent.storage_class = None;
+                }
+                _ => return done.map(|()| true),
+            }
+        }
+    }
+
+    async fn put(
+        &self,
+        source: Source<'_>,
+        head: &ObjectHead,
+        headers: HeaderMap,
+    ) -> Result<(), CarryError> {
+        let found = get_object(&self.ctx, &self.reader(), self.get(source)).await?;
+        let mut ask = Ask::key(Method::PUT, &self.to.bucket, source.key).headers(headers);
+        if let Some(sum) = &head.record.checksum {
+            ask = ask.header(sum.algorithm.header(), &sum.text());
+        }
+        self.stream(ask, found.content, source.key).await?;
+        Ok(())
+    }
+
+    async fn upload(
+        &self,
+        source: Source<'_>,
+        head: &ObjectHead,
+        headers: HeaderMap,
+        cut: &Cut,
+    ) -> Result<(), CarryError> {
+        let ask = |method| Ask::key(method, &self.to.bucket, source.key);
+        let create = |checksum: Option<&Checksum>| {
+            let create = ask(Method::POST)
+                .query("uploads", "")
+                .headers(headers.clone());
+            self.ask(match checksum {
+                None => create,
+                Some(sum) => create
+                    .header("x-amz-checksum-algorithm", sum.algorithm.name())
+                    .header("x-amz-checksum-type", sum.kind.name()),
+            })
+        };
+        let mut checksum = head.record.checksum.as_ref();
+        let mut created = create(checksum).await;
+        // Not every store supports every algorithm.
+        let unsupported = [
+            "InvalidArgument",
+            "InvalidRequest",
+            "InvalidRequestParameter",
+            "NotImplemented",
+        ];
+        if checksum.is_some()
+            && created
+                .as_ref()
+                .is_err_and(|error| unsupported.contains(&error.code()))
+        {
+            checksum = None;
+            created = create(None).await;
+        }
+        let created = created?.xml();
+        let upload = Upload {
+            source,
+            id: created.text_of("UploadId"),
+            cut,
+            size: head.size,
+            checksum,
+        };
+        let done = self.send_parts(upload).await;
+        if done.is_err()
+            && let Err(error) = self
+                .ask(ask(Method::DELETE).query("uploadId", upload.id))
+                .await
+            && !error.is_missing()
+        {
+            tracing::warn!(to = %self.to.site, key = source.key, %error, "a failed multipart upload could not be aborted at the site");
+        }
+        done
+    }
+
+    async fn send_parts(&self, upload: Upload<'_>) -> Result<(), CarryError> {
+        let mut parts: Vec<BoxFuture<'_, Result<String, CarryError>>> = Vec::new();
+        for number in &upload.cut.numbers {
+            parts.push(Box::pin(self.part(upload, *number)));
+        }
+        let parts: Vec<String> = stream::iter(parts).buffered(AT_ONCE).try_collect().await?;
+        let list = format!(
+            "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{}</CompleteMultipartUpload>",
+            parts.concat()
+        );
+        let mut end = Ask::key(Method::POST, &self.to.bucket, upload.source.key)
+            .query("uploadId", upload.id)
+            .xml(list);
+        if let Some(sum) = upload.checksum {
+            end = end
+                .header(sum.algorithm.header(), &sum.text())
+                .header("x-amz-checksum-type", sum.kind.name());
+        }
+        self.ask(end).await?;
+        Ok(())
+    }
+
+    /// Sends a part and returns its entry for the part list.
+    async fn part(&self, upload: Upload<'_>, number: u32) -> Result<String, CarryError> {
+        let mut backoff = self.store.policy().backoff();
+        loop {
+            let done = self.try_part(upload, number).await;
+            match done.as_ref().err().and_then(CarryError::transient) {
+                Some(cause) if backoff.retry(cause).await => {}
+                _ => return done,
+            }
+        }
+    }
+
+    /// Reads a part only to compute its checksum, which must be known before the part is sent.
+    async fn checksum_of(
+        &self,
+        content: Content,
+        algorithm: Algorithm,
+        key: &str,
+    ) -> Result<Vec<u8>, CarryError> {
+        let mut running = Running::new(algorithm);
+        match content {
+            Content::Bytes(bytes) => running.update(&bytes),
+            Content::Stream {
+                first, mut rest, ..
+            } => {
+                running.update(&first);
+                let failed = |error| OpError::reading(error, self.own_name(), key);
+                while let Some(bytes) = rest.try_next().await.map_err(failed)? {
+                    running.update(&bytes);
+                }
+            }
+        }
+        Ok(running.finish())
+    }
+
+    async fn try_part(&self, upload: Upload<'_>, number: u32) -> Result<String, CarryError> {
+        let key = upload.source.key;
+        let mut asked = self.get(upload.source);
+        match upload.cut.is_own {
+            false => asked.part = Some(number),
+            true => {
+                let bytes = stretch(number, upload.size);
+                asked.range = Some(AskedRange::FromTo(bytes.start, bytes.end - 1));
+            }
+        }
+        let reader = self.reader();
+        let mut found = get_object(&self.ctx, &reader, asked.clone()).await?;
+        let algorithm = upload.checksum.map_or(Algorithm::Md5, |sum| sum.algorithm);
+        let text = match found.head.part_checksum.take() {
+            Some(sum) if sum.algorithm == algorithm => sum.text(),
+            _ => {
+                let sum = self.checksum_of(found.content, algorithm, key).await?;
+                found = get_object(&self.ctx, &reader, asked).await?;
+                BASE64.encode(sum)
+            }
+        };
+        let mut ask = Ask::key(Method::PUT, &self.to.bucket, key)
+            .query("partNumber", &number.to_string())
+            .query("uploadId", upload.id);
+        let mut line = format!("<Part><PartNumber>{number}</PartNumber>");
+        if upload.checksum.is_some() {
+            let name = algorithm.name();
+            ask = ask.header(algorithm.header(), &text);
+            line.push_str(&format!("<Checksum{name}>{text}</Checksum{name}>"));
+        } else {
+            ask = ask.header("content-md5", &text);
+        }
+        let answer = self.stream(ask, found.content, key).await?;
+        let etag = unquoted(answer.header("etag").unwrap_or_default());
+        line.push_str(&format!("<ETag>\"{}\"</ETag></Part>", escaped(etag)));
+        Ok(line)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use minikv_model::object::checksum::Algorithm;
+
+    use super::*;
+
+    #[test]
+    fn parts_are_preserved_and_only_large_objects_are_split() {
+        let crc = Checksum::full(Algorithm::Crc64Nvme, vec![0; 8]);
+        let sha = Checksum::full(Algorithm::Sha256, vec![0; 32]);
+        let large = LARGEST_PUT + 1;
+        let theirs = Cut::of(vec![1, 5], 5, Some(&crc)).unwrap();
+        assert_eq!((theirs.numbers, theirs.is_own), (vec![1, 5], false));
+        assert_eq!(Cut::of(vec![], LARGEST_PUT, Some(&crc)), None);
+        // Splitting would make its checksum unverifiable.
+        assert_eq!(Cut::of(vec![], large, Some(&sha)), None);
+        let own = Cut::of(vec![], large, Some(&crc)).unwrap();
+        assert!(own.is_own);
+        assert_eq!(own.numbers, [1, 2, 3, 4, 5]);
+        let stretches: Vec<Range<u64>> = own
+            .numbers
+            .iter()
+            .map(|number| stretch(*number, large))
+            .collect();
+        assert!(
+            stretches
+                .windows(2)
+                .all(|pair| pair[0].end == pair[1].start)
+        );
+        assert_eq!((stretches[0].start, stretches[4].end), (0, large));
+    }
+}

@@ -1,0 +1,143 @@
+//! The data for `minikv replication status`, available on any node. Pending changes are read from
+//! the feed, starting at the last saved position.
+
+use minikv_cluster::kv::{ChangeFilter, ChangesError, Kv};
+use minikv_model::object::dates::rfc3339;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::carrier::wants;
+use super::report::{self, FailedVersion, Report, Resync};
+use super::runner::{Wanted, wanted};
+use crate::ops::OpContext;
+use crate::outbound::progress;
+use crate::tenancy::identity::change::ChangeError;
+
+/// Counting stops at this limit.
+const MOST_COUNTED: u64 = 10_000;
+const PAGE: usize = 1_000;
+
+/// A bucket and the bucket that it is replicated to.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct LinkLine {
+    pub bucket: String,
+    pub site: String,
+    /// The destination bucket at the site.
+    pub destination: String,
+    /// The rule IDs.
+    pub rules: Vec<String>,
+    /// Changes that are not replicated yet, counted up to 10,000.
+    pub waiting: u64,
+    /// The time of the oldest pending change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_since: Option<String>,
+    /// Why the changes are pending.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// Versions that the site permanently rejected since the last resync started.
+    pub failed: u64,
+    /// The most recent failures.
+    pub failures: Vec<FailedVersion>,
+    /// The most recent resync of existing objects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resync: Option<Resync>,
+}
+
+/// Sorted by bucket and destination.
+pub async fn links(ctx: &OpContext) -> Result<Vec<LinkLine>, ChangeError> {
+    let kv = ctx.outbound().kv();
+    let mut lines = Vec::new();
+    for (name, wanted) in wanted(kv.all_buckets().await?) {
+        lines.push(line(ctx, &name, &wanted).await?);
+    }
+    lines.sort_by(|one, other| one.bucket.cmp(&other.bucket));
+    Ok(lines)
+}
+
+async fn line(ctx: &OpContext, name: &str, wanted: &Wanted) -> Result<LinkLine, ChangeError> {
+    let kv = ctx.outbound().kv();
+    let row = kv.shared_row(report::TABLE, name.as_bytes()).await?;
+    let report = row
+        .map(|row| Report::decode(&row.value))
+        .unwrap_or_default();
+    let (progress, _) = progress::read(kv, name).await?;
+    let progress = progress.unwrap_or_default();
+    let (waiting, since_ms) = waiting(kv, wanted, &progress).await?;
+    // An unusable site has no delivery queue to report the error.
+    let error = match ctx
+        .outbound()
+        .site_for(&wanted.to.site, wanted.bucket.tenant)
+        .await
+    {
+        Ok(_) => progress.told.error.filter(|_| waiting > 0),
+        Err(error) => Some(error.to_string()),
+    };
+    Ok(LinkLine {
+        bucket: wanted.bucket.name.clone(),
+        site: wanted.to.site.clone(),
+        destination: wanted.to.bucket.clone(),
+        rules: wanted.rules.iter().map(|rule| rule.id.clone()).collect(),
+        waiting,
+        waiting_since: since_ms.map(rfc3339),
+        error,
+        failed: report.failed,
+        failures: report.failures,
+        resync: report.resync,
+    })
+}
+
+/// Returns the number of pending changes and the time of the oldest.
+async fn waiting(
+    kv: &Kv,
+    wanted: &Wanted,
+    progress: &progress::Progress,
+) -> Result<(u64, Option<u64>), ChangeError> {
+    let filter = ChangeFilter {
+        bucket: Some(wanted.bucket.id),
+        ..ChangeFilter::default()
+    };
+    let mut after = progress.token.later(&super::link::beginning(&wanted.rules));
+    let (mut count, mut since_ms) = (0, None);
+    loop {
+        let page = match kv.changes(&after, &filter, PAGE).await {
+            Ok(page) => page,
+            // The delivery queue will start a resync.
+            Err(ChangesError::TooOld) => return Ok((count, since_ms)),
+            Err(ChangesError::Kv(error)) => return Err(error.into()),
+        };
+        for change in page
+            .changes
+            .iter()
+            .filter(|change| wants(&wanted.rules, change))
+        {
+            count += 1;
+            since_ms =
+                Some(since_ms.map_or(change.time_ms, |since: u64| since.min(change.time_ms)));
+        }
+        if !page.more || count >= MOST_COUNTED {
+            return Ok((count.min(MOST_COUNTED), since_ms));
+        }
+        after = page.next;
+    }
+}
+
+/// Starts a resync of a whole bucket, given its name in the directory. Returns the number of
+/// destinations.
+pub async fn start_resync(ctx: &OpContext, bucket: &str) -> Result<usize, ChangeError> {
+    let kv = ctx.outbound().kv();
+    let links = wanted(kv.all_buckets().await?).into_iter();
+    let links: Vec<_> = links
+        .filter(|(_, link)| link.bucket.name == bucket)
+        .collect();
+    if links.is_empty() {
+        return Err(ChangeError::NotFound(format!(
+            "no bucket {bucket} is replicated; list replicated buckets with minikv replication status, or add rules with PutBucketReplication"
+        )));
+    }
+    let now_ms = ctx.now_ms();
+    for (name, _) in &links {
+        Report::change(kv, name, |report| report.begin_resync(now_ms, true)).await?;
+    }
+    ctx.replications().look();
+    Ok(links.len())
+}

@@ -1,0 +1,242 @@
+//! UploadPart: writes or replaces a part of an open upload.
+
+use minikv_model::auth::caller::Caller;
+use minikv_model::object::checksum::{Algorithm, Checksum, Digests};
+use minikv_model::object::complete_plan::MAX_PARTS;
+use minikv_model::object::encryption::Guard;
+use minikv_model::object::encryption::keys::{CustomerKey, DataKey};
+use minikv_model::object::encryption::pieces::Sealer;
+use minikv_model::object::name::ObjectKey;
+use minikv_model::object::record::{PartRecord, UploadRecord};
+
+use crate::ops::door::{self, Opened};
+use crate::ops::{OpContext, OpError, encryption};
+use crate::store::payload::Payload;
+use crate::store::{Bucket, Coding, Hashing, NewPart, Part, Room, Store, Taken, UploadId};
+use crate::tenancy::bucket::BucketRef;
+
+pub struct UploadPart {
+    pub bucket: BucketRef,
+    pub key: String,
+    pub upload: String,
+    /// 1 to 10000.
+    pub number: i32,
+    /// The client's key, if the upload is encrypted with SSE-C.
+    pub customer_key: Option<CustomerKey>,
+    pub payload: Payload,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PartReply {
+    /// Without quotes.
+    pub etag: String,
+    /// Ms since 1970.
+    pub modified_ms: u64,
+    /// Uses the client's algorithm, or else the upload's.
+    pub checksum: Checksum,
+    /// How it is encrypted, if it is.
+    pub guard: Option<Guard>,
+}
+
+pub async fn upload_part(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: UploadPart,
+) -> Result<PartReply, OpError> {
+    let bucket =
+        door::open_upload(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
+    let name = PartName {
+        bucket: &bucket,
+        key: &request.key,
+        upload: &request.upload,
+        number: request.number,
+    };
+    let target = Target::find(ctx, name, request.customer_key.as_ref()).await?;
+    target.write(request.payload).await
+}
+
+/// A part as identified in a request.
+pub(super) struct PartName<'a> {
+    pub bucket: &'a Opened<'a>,
+    pub key: &'a str,
+    pub upload: &'a str,
+    pub number: i32,
+}
+
+/// A part of an open upload, about to be written.
+pub(super) struct Target<'a> {
+    bucket: &'a Opened<'a>,
+    key: ObjectKey,
+    upload: UploadId,
+    number: u32,
+    algorithm: Algorithm,
+    /// The upload's key holder and data key, if it is encrypted.
+    guarded: Option<(Guard, DataKey)>,
+}
+
+impl<'a> Target<'a> {
+    /// Looks up the upload before the body arrives, so that an unknown upload or a wrong key is
+    /// rejected early.
+    pub(super) async fn find(
+        ctx: &OpContext,
+        name: PartName<'a>,
+        customer_key: Option<&CustomerKey>,
+    ) -> Result<Target<'a>, OpError> {
+        let PartName {
+            bucket,
+            key,
+            upload,
+            number,
+        } = name;
+        let number = u32::try_from(number)
+            .ok()
+            .filter(|number| (1..=MAX_PARTS).contains(number))
+            .ok_or_else(|| {
+                OpError::argument(
+                    "partNumber",
+                    format!("Part number must be an integer between 1 and {MAX_PARTS}, inclusive"),
+                )
+            })?;
+        let key = ObjectKey::new(key)?;
+        let OpenUpload { id, record, .. } = find_upload(bucket, &key, upload).await?;
+        let data_key = encryption::of_upload(ctx, bucket, &key, &record.object, customer_key)?;
+        if customer_key.is_some() {
+            encryption::check_customer_keys_allowed(bucket)?;
+        }
+        let guard = record.object.encryption.map(|encryption| encryption.guard);
+        Ok(Target {
+            bucket,
+            key,
+            upload: id,
+            number,
+            algorithm: record.algorithm,
+            guarded: guard.zip(data_key),
+        })
+    }
+
+    /// Writes a body as the part.
+    pub(super) async fn write(self, payload: Payload) -> Result<PartReply, OpError> {
+        let store = self.bucket.store();
+        let failed = |error| OpError::intake(error, &self.bucket.name, self.key.as_str());
+        let open = |declared| {
+            store.kv().open_part_stage(
+                self.bucket,
+                self.key.to_bytes(),
+                self.upload,
+                self.number,
+                declared,
+            )
+        };
+        // The object's checksum is computed from those of its parts, so each part needs one in the
+        // upload's algorithm.
+        let hashing = Hashing {
+            fallback: self.algorithm,
+            also: Some(self.algorithm),
+        };
+        // Use a new salt for each attempt. A resent part then gets a different key, so no nonce
+        // repeats under one key.
+        let sealed = self
+            .guarded
+            .map(|(guard, data_key)| (guard, data_key, encryption::random_salt()));
+        let sealer = sealed
+            .as_ref()
+            .map(|(_, data_key, salt)| Sealer::new(data_key.of_part(self.number, salt)));
+        let coding = Coding {
+            sealer,
+            codec: self.bucket.codec()?,
+        };
+        let (key, len) = (self.key.to_bytes(), coding.stored_len(&payload));
+        let has_room = store.kv().check_room(self.bucket, &key, Room::of_part(len));
+        let has_room = has_room.await;
+        has_room.map_err(|error| failed(error.into()))?;
+        let taken = store.take(payload, hashing, coding, open).await;
+        let taken = taken.map_err(failed)?;
+        let stored_len = taken.stored_len();
+        let Taken {
+            content,
+            digests,
+            compression,
+        } = taken;
+        let (guard, salt) = sealed.map(|(guard, _, salt)| (guard, salt)).unzip();
+        let Digests {
+            md5,
+            checksum,
+            extra,
+            ..
+        } = digests;
+        let record = PartRecord {
+            checksums: std::iter::once(checksum.clone()).chain(extra).collect(),
+            salt,
+            compression,
+        };
+        let new = NewPart {
+            etag: encryption::etag(guard.as_ref(), &md5),
+            size: stored_len,
+            meta: record.encode(),
+        };
+        let written = store
+            .kv()
+            .put_part(
+                self.bucket,
+                self.key.to_bytes(),
+                self.upload,
+                self.number,
+                new,
+                content,
+            )
+            .await;
+        let Part {
+            etag, modified_ms, ..
+        } = written.map_err(|error| {
+            OpError::kv(error, &self.bucket.name, self.key.as_str())
+                .of_upload(&self.upload.to_string())
+        })?;
+        Ok(PartReply {
+            etag,
+            modified_ms,
+            checksum,
+            guard,
+        })
+    }
+}
+
+/// An upload that is neither completed nor aborted.
+pub(super) struct OpenUpload {
+    pub id: UploadId,
+    pub record: UploadRecord,
+    pub created_ms: u64,
+}
+
+pub(super) async fn find_upload(
+    bucket: &Opened<'_>,
+    key: &ObjectKey,
+    upload: &str,
+) -> Result<OpenUpload, OpError> {
+    look_up_upload(bucket.store(), bucket, key, upload).await
+}
+
+pub(super) async fn look_up_upload(
+    store: &Store,
+    bucket: &Bucket,
+    key: &ObjectKey,
+    upload: &str,
+) -> Result<OpenUpload, OpError> {
+    let none = || OpError::NoSuchUpload {
+        upload: upload.to_owned(),
+    };
+    let id = UploadId::parse(upload).ok_or_else(none)?;
+    let found = store.upload(bucket, key.as_str().as_bytes(), id).await;
+    let found =
+        found.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()).of_upload(upload))?;
+    let found = found.ok_or_else(none)?;
+    let record = UploadRecord::decode(&found.meta);
+    let record = record.map_err(|error| OpError::Damaged {
+        object: format!("upload {upload} of {}/{}", bucket.name, key.as_str()),
+        what: error.to_string(),
+    })?;
+    Ok(OpenUpload {
+        id,
+        record,
+        created_ms: found.created_ms,
+    })
+}

@@ -1,0 +1,276 @@
+//! Streams changes to a bucket's keys, for the key-value API and MinIO clients. S3 has no
+//! equivalent.
+//!
+//! ```text
+//!   range, or now ──> token ──> next ──> changes, each with a token ──> the connection breaks ──> resume from the last token
+//! ```
+//! Always true:
+//! * each page is authorized separately, so a caller that loses permission to list the bucket
+//!   receives no more changes;
+//! * a token belongs to one bucket. If the bucket is deleted and recreated, its watches end,
+//!   because changes to the old one would be missing;
+//! * a watch ends when the server stops or when the caller's key or session expires.
+
+use std::fmt;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
+use minikv_base::env::clock;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::permit::Action;
+use minikv_model::object::requester::Requester;
+
+use crate::ops::door::{self, Opened};
+use crate::ops::{OpContext, OpError, VersionName};
+use crate::store::{
+    BucketId, ChangeFilter, ChangeKind, ChangesError, FeedToken, Followed, Follower, KeyChange,
+    VersionSelector,
+};
+use crate::tenancy::bucket::BucketRef;
+
+/// How often an idle watch reports its position.
+const TOKEN_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Marks a response that streams until the client disconnects. It holds no admission slot and
+/// counts as complete when it starts.
+#[derive(Clone, Copy, Debug)]
+pub struct Endless;
+
+/// A client's position in a bucket's changes. Valid on every node and across restarts.
+///
+/// ```text
+///   base64url( bucket id (u64, big-endian) | FeedToken )
+/// ```
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct WatchToken {
+    bucket: BucketId,
+    after: FeedToken,
+}
+
+impl WatchToken {
+    /// Returns `None` if the text is not a valid token.
+    pub fn parse(text: &str) -> Option<WatchToken> {
+        let bytes = BASE64URL.decode(text).ok()?;
+        let (bucket, after) = bytes.split_first_chunk::<8>()?;
+        Some(WatchToken {
+            bucket: BucketId(u64::from_be_bytes(*bucket)),
+            after: FeedToken::parse(after).ok()?,
+        })
+    }
+}
+
+impl fmt::Display for WatchToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let bytes = [&self.bucket.0.to_be_bytes()[..], &self.after.to_bytes()].concat();
+        f.write_str(&BASE64URL.encode(bytes))
+    }
+}
+
+/// Returns a token that precedes every change acknowledged from now on. The first call enables the
+/// feed.
+pub(super) async fn token_now(bucket: &Opened<'_>) -> Result<WatchToken, OpError> {
+    let now = bucket.store().kv().feed_now().await;
+    Ok(WatchToken {
+        bucket: bucket.id,
+        after: now.map_err(|error| OpError::kv(error, &bucket.name, ""))?,
+    })
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct WatchObjects {
+    pub bucket: BucketRef,
+    /// Only keys that start with this.
+    pub prefix: String,
+    /// `None`: from now on.
+    pub after: Option<WatchToken>,
+}
+
+/// A change of a key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ObjectChange {
+    pub change: KeyChange,
+    /// Whether the key is readable after the change.
+    pub is_there: bool,
+    /// The client-visible ID of the version that was written, changed or removed.
+    pub version: Option<VersionName>,
+    /// Resumes after this change.
+    pub token: WatchToken,
+}
+
+/// The next page of a watch.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Changes {
+    /// The bucket name as the caller gave it.
+    pub bucket: String,
+    /// Canonical ID of the bucket owner.
+    pub owner: String,
+    /// Empty if only the token advanced.
+    pub changes: Vec<ObjectChange>,
+    /// Resumes after all of these changes.
+    pub token: WatchToken,
+}
+
+/// An active watch on a bucket's changes.
+pub struct ObjectWatch {
+    caller: Caller,
+    asked: BucketRef,
+    id: BucketId,
+    follower: Follower,
+    /// The changes that were available when the watch started.
+    first: Option<Vec<Followed>>,
+}
+
+/// Fails if changes after the token are no longer retained.
+pub async fn watch_objects(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: WatchObjects,
+) -> Result<ObjectWatch, OpError> {
+    let bucket = door::open(ctx, caller, Action::ListBucket, &request.bucket, None).await?;
+    let after = match request.after {
+        None => token_now(&bucket).await?,
+        Some(token) if token.bucket == bucket.id => token,
+        Some(_) => return Err(OpError::TokenTooOld),
+    };
+    let filter = ChangeFilter {
+        bucket: Some(bucket.id),
+        prefix: request.prefix.into(),
+    };
+    let mut follower = bucket.store().follow(filter, after.after);
+    let first = follower.read().await;
+    Ok(ObjectWatch {
+        caller: caller.clone(),
+        id: bucket.id,
+        first: Some(first.map_err(|error| of_feed(error, &request.bucket))?),
+        asked: request.bucket,
+        follower,
+    })
+}
+
+fn of_feed(error: ChangesError, bucket: &BucketRef) -> OpError {
+    match error {
+        ChangesError::TooOld => OpError::TokenTooOld,
+        ChangesError::Kv(error) => OpError::kv(error, &bucket.name, ""),
+    }
+}
+
+impl ObjectWatch {
+    /// Returns the first page immediately, and later pages when there are changes or a token is
+    /// due. `None` means that the watch has ended; to continue, start a new one with the last
+    /// token.
+    pub async fn next(&mut self, ctx: &OpContext) -> Result<Option<Changes>, OpError> {
+        let followed = match self.first.take() {
+            Some(first) => first,
+            None => match clock::timeout(TOKEN_INTERVAL, self.follower.next()).await {
+                Err(_) => Vec::new(),
+                Ok(Ok(Some(followed))) => followed,
+                Ok(Ok(None)) => return Ok(None),
+                Ok(Err(error)) => return Err(of_feed(error, &self.asked)),
+            },
+        };
+        let ends = self.caller.principal().ends_ms();
+        if ends.is_some_and(|ends| ends <= ctx.now_ms()) {
+            return Ok(None);
+        }
+        let caller = self.caller.again();
+        let bucket = self.open(ctx, &caller).await?;
+        let mut changes = Vec::with_capacity(followed.len());
+        let shows_requesters = bucket.may(Action::GetBucketNotification, None);
+        for Followed { mut change, token } in followed {
+            if !change.origin.is_empty() {
+                hide_details(&bucket, &mut change, shows_requesters);
+            }
+            changes.push(ObjectChange {
+                is_there: is_there(&bucket, &change).await?,
+                version: VersionName::shown(&bucket, change.version, change.is_null),
+                token: self.token(token),
+                change,
+            });
+        }
+        Ok(Some(Changes {
+            bucket: bucket.name.clone(),
+            owner: bucket.owner.clone(),
+            changes,
+            token: self.token(self.follower.token().clone()),
+        }))
+    }
+
+    fn token(&self, after: FeedToken) -> WatchToken {
+        WatchToken {
+            bucket: self.id,
+            after,
+        }
+    }
+
+    /// Retries, because the directory may be unavailable until another node takes over.
+    async fn open<'a>(
+        &self,
+        ctx: &'a OpContext,
+        caller: &'a Caller,
+    ) -> Result<Opened<'a>, OpError> {
+        let until = clock::now() + TOKEN_INTERVAL;
+        loop {
+            match door::open(ctx, caller, Action::ListBucket, &self.asked, None).await {
+                Ok(bucket) if bucket.id == self.id => return Ok(bucket),
+                Ok(_) => return Err(OpError::TokenTooOld),
+                Err(OpError::Unavailable(_)) if clock::now() < until => {
+                    clock::sleep(RETRY_PAUSE).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+/// A watch requires only list permission, which reveals neither who wrote an object nor its
+/// metadata.
+fn hide_details(bucket: &Opened<'_>, change: &mut KeyChange, shows_requesters: bool) {
+    if !shows_requesters {
+        let method = Requester::decode(&change.origin).method;
+        change.origin = Requester::encode("", None, method);
+    }
+    let key = String::from_utf8_lossy(&change.key);
+    if !bucket.may(Action::GetObject, Some(&key)) {
+        change.meta.clear();
+    }
+}
+
+async fn is_there(bucket: &Opened<'_>, change: &KeyChange) -> Result<bool, OpError> {
+    let uncovered = match change.kind {
+        ChangeKind::Put => return Ok(true),
+        ChangeKind::Delete | ChangeKind::DeleteMarker => return Ok(false),
+        ChangeKind::RemoveVersion | ChangeKind::Tags | ChangeKind::Lock => change.after,
+    };
+    let Some(uncovered) = uncovered.filter(|_| change.before != change.after) else {
+        return Ok(uncovered.is_some());
+    };
+    if let Some(is_marker) = change.uncovered_is_marker {
+        return Ok(!is_marker);
+    }
+    // Recorded before cluster version 6. If the version has been removed since, its kind is unknown; a later change corrects the key.
+    let which = VersionSelector::Id(uncovered.version_of(bucket.id, &change.key));
+    let version = bucket.store().version(bucket, &change.key, &which).await;
+    let version = version.map_err(|error| OpError::kv(error, &bucket.name, ""))?;
+    Ok(version.is_some_and(|version| !version.is_delete_marker))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Clients keep tokens for days.
+    #[test]
+    fn token_round_trips_and_malformed_tokens_are_rejected() {
+        let token = WatchToken {
+            bucket: BucketId(7),
+            after: FeedToken::default(),
+        };
+        let text = token.to_string();
+        assert_eq!(WatchToken::parse(&text), Some(token));
+        for wrong in ["", "now", &text[1..], &format!("{text}A"), "____"] {
+            assert_eq!(WatchToken::parse(wrong), None, "{wrong}");
+        }
+    }
+}

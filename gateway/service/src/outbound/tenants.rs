@@ -1,0 +1,62 @@
+//! The tenants that may use a site or a notification target.
+//!
+//! Always true:
+//! * an empty list allows every tenant;
+//! * a tenant is identified by its id, so a new tenant with the name of a deleted one inherits nothing.
+
+use minikv_base::ids::TenantId;
+use minikv_cluster::kv::{Kv, TENANT_DESTINATIONS};
+use serde::{Deserialize, Serialize};
+
+use crate::tenancy::identity::change::ChangeError;
+use crate::tenancy::tenant::is_system;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct AllowedTenants(Vec<AllowedTenant>);
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+struct AllowedTenant {
+    name: String,
+    id: u64,
+}
+
+impl AllowedTenants {
+    /// Looks the names up. A restriction needs a cluster version, because older nodes would ignore it.
+    pub async fn resolve(kv: &Kv, names: &[String]) -> Result<AllowedTenants, ChangeError> {
+        if names.is_empty() {
+            return Ok(AllowedTenants::default());
+        }
+        let known = kv.identities(|view| view.tenants()).await?;
+        let mut allowed = Vec::new();
+        for name in names {
+            let Some(tenant) = known
+                .iter()
+                .find(|tenant| tenant.name == *name && !is_system(name))
+            else {
+                return Err(ChangeError::Invalid(format!(
+                    "tenant `{name}` does not exist; `minikv tenant ls` lists all tenants"
+                )));
+            };
+            allowed.push(AllowedTenant {
+                name: name.clone(),
+                id: tenant.id.0,
+            });
+        }
+        allowed.sort_unstable();
+        allowed.dedup();
+        kv.require_version(TENANT_DESTINATIONS).await?;
+        Ok(AllowedTenants(allowed))
+    }
+
+    pub fn is_unrestricted(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn allows(&self, tenant: TenantId) -> bool {
+        self.is_unrestricted() || self.0.iter().any(|allowed| allowed.id == tenant.0)
+    }
+
+    pub fn names(&self) -> Vec<String> {
+        self.0.iter().map(|tenant| tenant.name.clone()).collect()
+    }
+}

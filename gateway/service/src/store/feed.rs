@@ -1,0 +1,241 @@
+//! Follows the change feed. All followers that have caught up share one reader.
+//!
+//! ```text
+//!   feed of all groups ──> tail: one reader ──> each page to all caught-up followers ──> bucket, prefix
+//!          └─────────────> a follower that is behind reads the feed itself
+//! ```
+//! A thousand followers would otherwise read the same rows a thousand times after each write.
+//!
+//! Always true:
+//! * a follower gets every change after its token, and the changes to each key in order;
+//! * it joins the tail only after it has seen everything the tail has broadcast, and leaves the
+//!   tail if it misses a page;
+//! * without followers nothing is read.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use minikv_base::env::{clock, task};
+use minikv_cluster::kv::{
+    ChangeFilter, Changed, ChangesError, ChangesPage, FeedToken, KeyChange, Kv,
+};
+use parking_lot::Mutex;
+use tokio::sync::broadcast;
+
+use super::Store;
+
+/// Changes read per page.
+const PAGE: usize = 1_000;
+/// Pages that a follower may be behind the tail.
+const MAX_BEHIND: usize = 32;
+/// How often the tail checks whether it still has followers.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Before a follower that could not join the tail reads again.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(5);
+/// The tail's pause between pages, per follower. It limits all followers together to a small
+/// fraction of a core, whatever the write rate.
+const PAUSE_PER_FOLLOWER: Duration = Duration::from_micros(50);
+
+/// Reads new changes once for all followers.
+pub(super) struct Tail {
+    kv: Kv,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// Everything before this token has been broadcast.
+    at: FeedToken,
+    pages: broadcast::Sender<Arc<ChangesPage>>,
+    is_running: bool,
+    /// No more followers are accepted.
+    has_ended: bool,
+}
+
+type Pages = broadcast::Receiver<Arc<ChangesPage>>;
+
+impl Tail {
+    pub fn new(kv: Kv) -> Tail {
+        let state = State {
+            at: FeedToken::default(),
+            pages: broadcast::Sender::new(MAX_BEHIND),
+            is_running: false,
+            has_ended: false,
+        };
+        Tail {
+            kv,
+            state: Mutex::new(state),
+        }
+    }
+
+    /// `None` if the tail has broadcast changes that this follower has not seen.
+    fn join(self: &Arc<Tail>, seen: &FeedToken) -> Option<Pages> {
+        let mut state = self.state.lock();
+        if !state.is_running {
+            (state.at, state.is_running) = (seen.clone(), true);
+            // Subscribe before the first page is read, so that no new change is missed.
+            let news = self.kv.changed();
+            task::spawn(run(Arc::downgrade(self), news));
+        }
+        seen.reaches(&state.at).then(|| state.pages.subscribe())
+    }
+
+    fn has_ended(&self) -> bool {
+        self.state.lock().has_ended
+    }
+
+    /// Detaches the followers. Any that remain read the feed themselves and discover the cause.
+    fn cut(state: &mut State) {
+        state.pages = broadcast::Sender::new(MAX_BEHIND);
+        state.is_running = false;
+    }
+
+    /// Where to continue reading. `None` if there are no followers; the next follower restarts the
+    /// tail.
+    fn next(&self) -> Option<FeedToken> {
+        let mut state = self.state.lock();
+        if state.pages.receiver_count() == 0 || state.has_ended {
+            Tail::cut(&mut state);
+            return None;
+        }
+        Some(state.at.clone())
+    }
+
+    /// Broadcasts a page, and returns how long to pause before the next one.
+    fn pass_on(&self, page: ChangesPage) -> Duration {
+        let mut state = self.state.lock();
+        if page.next == state.at {
+            return Duration::ZERO;
+        }
+        state.at = page.next.clone();
+        let followers = state.pages.send(Arc::new(page)).unwrap_or_default();
+        PAUSE_PER_FOLLOWER * u32::try_from(followers).unwrap_or(u32::MAX)
+    }
+}
+
+async fn run(tail: Weak<Tail>, mut news: Changed) {
+    while let Some(reader) = tail.upgrade()
+        && let Some(from) = reader.next()
+    {
+        let page = reader
+            .kv
+            .changes(&from, &ChangeFilter::default(), PAGE)
+            .await;
+        let (pause, more) = match page {
+            Ok(page) => {
+                let more = page.more;
+                (reader.pass_on(page), more)
+            }
+            Err(ChangesError::Kv(_)) => (RETRY_PAUSE, true),
+            Err(ChangesError::TooOld) => {
+                Tail::cut(&mut reader.state.lock());
+                return;
+            }
+        };
+        drop(reader);
+        if !pause.is_zero() {
+            clock::sleep(pause).await;
+        }
+        if !more {
+            // If nothing changes, wake up to check for followers.
+            let _ = clock::timeout(CHECK_INTERVAL, news.wait()).await;
+        }
+    }
+}
+
+/// A change, and the token to resume after it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Followed {
+    pub change: KeyChange,
+    pub token: FeedToken,
+}
+
+/// Reads the changes after a token as they occur.
+pub struct Follower {
+    tail: Arc<Tail>,
+    filter: ChangeFilter,
+    after: FeedToken,
+    /// `None` if the follower is behind and reads the feed itself.
+    pages: Option<Pages>,
+}
+
+impl Store {
+    pub fn follow(&self, filter: ChangeFilter, after: FeedToken) -> Follower {
+        Follower {
+            tail: self.tail.clone(),
+            filter,
+            after,
+            pages: None,
+        }
+    }
+
+    /// Ends all current and future followers. Called at shutdown.
+    pub fn end_followers(&self) {
+        let mut state = self.tail.state.lock();
+        state.has_ended = true;
+        Tail::cut(&mut state);
+    }
+}
+
+impl Follower {
+    /// The position after all changes that were returned or filtered out.
+    pub fn token(&self) -> &FeedToken {
+        &self.after
+    }
+
+    /// Reads the changes that are available now. There may be more.
+    pub async fn read(&mut self) -> Result<Vec<Followed>, ChangesError> {
+        let page = self.tail.kv.changes(&self.after, &self.filter, PAGE);
+        let page = page.await?;
+        self.pages = match page.more {
+            true => None,
+            false => self.tail.join(&page.next),
+        };
+        Ok(self.take(&page))
+    }
+
+    /// Waits for changes. Returns `None` at shutdown. Cancellation safe.
+    pub async fn next(&mut self) -> Result<Option<Vec<Followed>>, ChangesError> {
+        while !self.tail.has_ended() {
+            let (followed, pause) = match &mut self.pages {
+                Some(pages) => match pages.recv().await {
+                    Ok(page) => (self.take(&page), Duration::ZERO),
+                    Err(_) => {
+                        self.pages = None;
+                        continue;
+                    }
+                },
+                None => match self.read().await {
+                    Ok(followed) if self.pages.is_none() => (followed, CATCH_UP_PAUSE),
+                    Ok(followed) => (followed, Duration::ZERO),
+                    Err(ChangesError::Kv(_)) => (Vec::new(), RETRY_PAUSE),
+                    Err(error) => return Err(error),
+                },
+            };
+            if !followed.is_empty() {
+                return Ok(Some(followed));
+            }
+            if !pause.is_zero() {
+                clock::sleep(pause).await;
+            }
+        }
+        Ok(None)
+    }
+
+    fn take(&mut self, page: &ChangesPage) -> Vec<Followed> {
+        let mut followed = Vec::new();
+        for change in &page.changes {
+            let is_wanted = self.filter.bucket.is_none_or(|id| id == change.bucket)
+                && change.key.starts_with(&self.filter.prefix);
+            if is_wanted && self.after.is_before(change) {
+                self.after.pass(change);
+                followed.push(Followed {
+                    change: change.clone(),
+                    token: self.after.clone(),
+                });
+            }
+        }
+        self.after = self.after.later(&page.next);
+        followed
+    }
+}

@@ -1,0 +1,89 @@
+//! The gateway's interface to the core. Only this module uses `minikv_cluster::kv::Kv`.
+//!
+//! The core runs in the same process. Anything that is more than a single call has its own file:
+//! `intake` (request body to content), `fetch` (content to response body), `scan` (pages to
+//! listing), `lookup`.
+
+mod content;
+mod encoder;
+mod feed;
+mod fetch;
+mod intake;
+pub mod lifecycle;
+mod lookup;
+mod md5;
+mod open;
+pub mod payload;
+mod scan;
+mod staging;
+mod unpack;
+
+use std::sync::Arc;
+
+pub use content::Content;
+pub use feed::{Followed, Follower};
+pub use fetch::{Stage, Stored};
+pub use intake::{Coding, Hashing, IntakeError, Taken};
+#[cfg(test)]
+pub(crate) use lookup::Lookups;
+pub use minikv_base::ids::{BucketId, TenantId, UploadId, VersionId};
+use minikv_cluster::kv::Kv;
+pub use minikv_cluster::kv::{
+    AccountId, Bucket, BucketLock, Change, ChangeCause, ChangeFilter, ChangeKind, ChangesError,
+    Check, Completed, Conditions, CreateBucket, CreateBucketError, Credentials, DefaultRetention,
+    Deleted, FeedToken, KeyChange, KvError, Limit, ListItem, ListPoint, ListRequest, Lock,
+    LockChange, LockMode, MAX_INLINE_TOGETHER, Must, NewContent, NewPart, NewVersion, Part, Period,
+    Recheck, Refusal, Retention, Revision, Room, TenantUsage, TransactWrite, Upload, UploadsItem,
+    UploadsRequest, Usage, Version, VersionSelector, Versioning, Written,
+};
+pub use open::Unsealed;
+pub use scan::{Parts, Scanned, ScannedUploads};
+pub use unpack::Unpacked;
+
+/// The core, with what the gateway adds to it. Cheap to clone.
+#[derive(Clone)]
+pub struct Store {
+    kv: Kv,
+    hashers: Arc<md5::Hashers>,
+    /// Shared by all followers of the change feed.
+    tail: Arc<feed::Tail>,
+    #[cfg(test)]
+    lookups: Arc<parking_lot::Mutex<lookup::Lookups>>,
+}
+
+impl Store {
+    pub fn local(kv: Kv) -> Store {
+        let cores = std::thread::available_parallelism().map_or(2, usize::from);
+        Store {
+            tail: Arc::new(feed::Tail::new(kv.clone())),
+            kv,
+            hashers: Arc::new(md5::Hashers::new(cores)),
+            #[cfg(test)]
+            lookups: Arc::default(),
+        }
+    }
+
+    /// The same store, whose writes call `recheck` before they are replanned for a bucket that
+    /// changed.
+    pub fn with_recheck(&self, recheck: Recheck) -> Store {
+        Store {
+            kv: self.kv.with_recheck(recheck),
+            ..self.clone()
+        }
+    }
+
+    /// The same store, whose writes record `origin` in the change feed.
+    pub fn with_origin(mut self, origin: bytes::Bytes) -> Store {
+        self.kv = self.kv.with_origin(origin);
+        self
+    }
+
+    /// The core itself, for calls that need nothing added.
+    pub fn kv(&self) -> &Kv {
+        &self.kv
+    }
+
+    pub async fn root_credentials(&self) -> Result<Credentials, KvError> {
+        self.kv.root_credentials().await
+    }
+}

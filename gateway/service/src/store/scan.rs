@@ -1,0 +1,105 @@
+//! Assembles pages into a listing.
+//!
+//! The core limits the work per page, so a page may be short or even empty without being the last.
+//! Always true: a listing returned from here is either full or the last one.
+
+use minikv_cluster::kv::{
+    Bucket, KvError, ListItem, ListPoint, ListRequest, Part, UploadId, UploadsItem, UploadsRequest,
+};
+
+use super::Store;
+
+#[derive(Debug, Default)]
+pub struct Scanned {
+    /// In key order.
+    pub items: Vec<ListItem>,
+    /// Where the next page starts; `None`: this is the end.
+    pub next: Option<ListPoint>,
+}
+
+/// Open uploads of a listing.
+#[derive(Debug, Default)]
+pub struct ScannedUploads {
+    /// In key order.
+    pub items: Vec<UploadsItem>,
+    pub truncated: bool,
+}
+
+/// All parts of an upload at one counter value.
+#[derive(Debug, Default)]
+pub struct Parts {
+    /// The upload's counter while the parts were read.
+    pub counter: u64,
+    /// Ascending by number.
+    pub parts: Vec<Part>,
+}
+
+impl Store {
+    /// Up to `request.max` entries, 1 to 1000.
+    pub async fn scan(
+        &self,
+        bucket: &Bucket,
+        mut request: ListRequest,
+    ) -> Result<Scanned, KvError> {
+        let max = request.max as usize;
+        let mut scanned = Scanned::default();
+        loop {
+            let page = self.kv().list(bucket, request.clone()).await?;
+            scanned.items.extend(page.items);
+            match page.resume {
+                Some(next) if scanned.items.len() < max => {
+                    request.max = (max - scanned.items.len()) as u32;
+                    (request.after, request.after_version) = (next.after, next.after_version);
+                    request.after_hidden = next.after_hidden;
+                }
+                next => {
+                    scanned.next = next;
+                    return Ok(scanned);
+                }
+            }
+        }
+    }
+
+    /// Up to `request.max` open uploads.
+    pub async fn scan_uploads(
+        &self,
+        bucket: &Bucket,
+        request: UploadsRequest,
+    ) -> Result<ScannedUploads, KvError> {
+        let page = self.kv().uploads(bucket, request).await?;
+        Ok(ScannedUploads {
+            items: page.items,
+            truncated: page.truncated,
+        })
+    }
+
+    /// A consistent view of all parts of an upload. Restarts if the upload's counter changes
+    /// between pages.
+    pub async fn all_parts(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        upload: UploadId,
+    ) -> Result<Parts, KvError> {
+        for _ in 0..16 {
+            let mut all = Parts::default();
+            let mut after = 0;
+            loop {
+                let page = self.kv().parts(bucket, key, upload, after, 1_000).await?;
+                if after > 0 && page.counter != all.counter {
+                    break;
+                }
+                all.counter = page.counter;
+                after = page.parts.last().map_or(after, |part| part.number);
+                let more = page.truncated && !page.parts.is_empty();
+                all.parts.extend(page.parts);
+                if !more {
+                    return Ok(all);
+                }
+            }
+        }
+        Err(KvError::Unavailable(
+            "the upload's parts change faster than they can be read".to_owned(),
+        ))
+    }
+}

@@ -1,0 +1,177 @@
+//! Writes a large body as chunks under a stage. One frame is encoded while the next is gathered.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use minikv_base::env::task;
+use minikv_base::steps::{self, Step};
+use minikv_cluster::kv::{KvError, NewContent, StageWriter};
+use minikv_model::object::checksum::Digests;
+use minikv_model::object::compression::Compression;
+use minikv_model::object::put_plan::{MAX_BODY, TooLarge};
+
+use super::encoder::{Encoded, Encoder};
+use super::intake::{IntakeError, Taken};
+use super::md5::{Hashers, Md5Stream};
+use super::payload::{Beginning, Payload, PayloadError};
+
+/// A large body that is being stored.
+pub(super) struct Staging {
+    stage: StageWriter,
+    /// None while the job has it.
+    encoder: Option<Encoder>,
+    job: Option<task::JoinHandle<(Encoder, Bytes)>>,
+    hashers: Arc<Hashers>,
+    md5: Md5Stream,
+    /// The next frame.
+    gathered: BytesMut,
+    /// The encoder leaves the bytes as they are.
+    is_plain: bool,
+    taken: u64,
+}
+
+impl Staging {
+    pub fn new(stage: StageWriter, encoder: Encoder, hashers: &Arc<Hashers>) -> Staging {
+        Staging {
+            hashers: hashers.clone(),
+            md5: Md5Stream::new(hashers),
+            stage,
+            is_plain: encoder.is_plain(),
+            encoder: Some(encoder),
+            job: None,
+            gathered: BytesMut::new(),
+            taken: 0,
+        }
+    }
+
+    pub async fn run(
+        mut self,
+        mut payload: Payload,
+        first: Result<Beginning, PayloadError>,
+    ) -> Result<Taken, IntakeError> {
+        let pumped = match first {
+            Ok(first) => self.pump(&mut payload, first).await,
+            Err(error) => Err(error.into()),
+        };
+        match pumped {
+            Ok((digests, compression)) => Ok(Taken {
+                content: NewContent::Staged(self.stage.finish().await?),
+                digests,
+                compression,
+            }),
+            Err(error) => {
+                self.stage.abandon().await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn pump(
+        &mut self,
+        payload: &mut Payload,
+        first: Beginning,
+    ) -> Result<(Digests, Option<Compression>), IntakeError> {
+        for piece in first.pieces {
+            self.take(piece).await?;
+        }
+        if !first.ended {
+            while let Some(piece) = payload.next().await {
+                self.take(piece?).await?;
+            }
+        }
+        let rest = self.gathered.split().freeze();
+        if !rest.is_empty() {
+            self.hand_on(rest).await?;
+        }
+        let Encoded {
+            mut hasher,
+            rest,
+            compression,
+        } = self.done().await?.finish();
+        if !rest.is_empty() {
+            self.stage.write(rest).await?;
+        }
+        // Flush first, because the last frame may be hashed with others in the meantime.
+        self.stage.flush().await?;
+        hasher.set_md5(steps::waits(Step::Encode, None, self.md5.so_far()).await?);
+        Ok((hasher.finish(&payload.take_trailer())?, compression))
+    }
+
+    /// Adds a piece to the next frame.
+    async fn take(&mut self, mut piece: Bytes) -> Result<(), IntakeError> {
+        self.count(piece.len())?;
+        // A slow client may take a long time to send a frame. Without this, the stage would time
+        // out.
+        self.stage.touch();
+        let frame = self.stage.frame_len();
+        while !piece.is_empty() {
+            if self.gathered.is_empty() && piece.len() >= frame {
+                self.hand_on(piece.split_to(frame)).await?;
+                continue;
+            }
+            if self.gathered.capacity() == 0 {
+                self.gathered.reserve(frame);
+            }
+            let part = piece.split_to(piece.len().min(frame - self.gathered.len()));
+            self.gathered.extend_from_slice(&part);
+            if self.gathered.len() == frame {
+                let whole = self.gathered.split().freeze();
+                self.hand_on(whole).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts encoding a frame. A plain frame is written meanwhile; an encoded one when the encoder is done.
+    async fn hand_on(&mut self, frame: Bytes) -> Result<(), IntakeError> {
+        self.begin(frame.clone()).await?;
+        if self.is_plain {
+            self.stage.write(frame).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks the length of a body that declared none.
+    fn count(&mut self, len: usize) -> Result<(), TooLarge> {
+        self.taken += len as u64;
+        if self.taken > MAX_BODY {
+            Err(TooLarge)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Starts encoding a frame after the previous one is done.
+    async fn begin(&mut self, frame: Bytes) -> Result<(), IntakeError> {
+        let mut encoder = self.done().await?;
+        if self.is_plain && encoder.hasher.is_quick() {
+            encoder.encode(&frame);
+            self.encoder = Some(encoder);
+        } else {
+            let frame = frame.clone();
+            self.job = Some(self.hashers.spawn(move || {
+                let sealed = encoder.encode(&frame);
+                (encoder, sealed)
+            }));
+        }
+        steps::waits(Step::Encode, None, self.md5.add(frame)).await?;
+        Ok(())
+    }
+
+    /// Waits for the job, writes what it encoded, and returns the encoder.
+    async fn done(&mut self) -> Result<Encoder, IntakeError> {
+        let lost = || IntakeError::Kv(KvError::Unavailable("the encoding task exited".to_owned()));
+        match (self.encoder.take(), self.job.take()) {
+            (Some(encoder), _) => Ok(encoder),
+            (None, Some(job)) => {
+                let encoded = steps::waits(Step::Encode, None, job).await;
+                let (encoder, sealed) = encoded.map_err(|_| lost())?;
+                if !sealed.is_empty() {
+                    self.stage.write(sealed).await?;
+                }
+                Ok(encoder)
+            }
+            (None, None) => Err(lost()),
+        }
+    }
+}

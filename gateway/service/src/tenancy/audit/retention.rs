@@ -1,0 +1,131 @@
+//! Removes the trail's oldest objects: those past the age limit, and as many more as the size limit
+//! requires.
+//!
+//! Always true: before a node's objects are removed, `begin-NODE` records the new start of its
+//! chain. It only moves forward, whichever node updates it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use minikv_base::jobs::{Progress, Schedule};
+
+use super::Audit;
+use super::batch::{self, Link, Name};
+use super::objects::{page, put, read};
+use crate::store::{Bucket, Conditions, KvError, Refusal, Store, Version, VersionSelector};
+
+const INTERVAL: Duration = Duration::from_secs(600);
+const DAY_MS: u64 = 86_400_000;
+
+/// How much of the trail is kept.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Keep {
+    pub days: u64,
+    pub bytes: u64,
+}
+
+pub(super) fn start(audit: Audit, keep: Keep) {
+    let jobs = audit.inner.store.kv().jobs().clone();
+    jobs.spawn("audit-retention", Schedule::every(INTERVAL), move || {
+        let audit = audit.clone();
+        async move {
+            match tidy(&audit, keep).await {
+                // A rejection means that another node is doing the same work.
+                Ok(())
+                | Err(KvError::Refused(Refusal::PreconditionFailed | Refusal::NoSuchKey)) => {
+                    Ok(Progress::Idle)
+                }
+                Err(error) => Err(error.into()),
+            }
+        }
+    });
+}
+
+pub(super) async fn tidy(audit: &Audit, keep: Keep) -> Result<(), KvError> {
+    let store = &audit.inner.store;
+    let Some(bucket) = audit.bucket().await? else {
+        return Ok(());
+    };
+    let oldest_ms = audit.now_ms().saturating_sub(keep.days * DAY_MS);
+    let mut bytes = store.kv().usage(&bucket).await?.bytes;
+    loop {
+        let mut leaving = Vec::new();
+        for version in page(store, &bucket, Bytes::new(), 1_000).await? {
+            let Some(name) = Name::parse(&version.key) else {
+                continue;
+            };
+            if name.at_ms >= oldest_ms && bytes <= keep.bytes {
+                break;
+            }
+            bytes = bytes.saturating_sub(version.new.size);
+            leaving.push((name, version));
+        }
+        if leaving.is_empty() {
+            return Ok(());
+        }
+        let mut last: BTreeMap<u64, &Version> = BTreeMap::new();
+        for (name, version) in &leaving {
+            last.insert(name.node, version);
+        }
+        for (node, version) in last {
+            let object = match read(store, version).await {
+                // Remove it without updating the start of the chain. `verify` reports the gap.
+                Err(KvError::Damaged(_)) => continue,
+                object => object?,
+            };
+            if let Ok((_, link)) = batch::open(&object) {
+                move_begin(store, &bucket, node, &link).await?;
+            }
+        }
+        for (name, _) in leaving {
+            let kv = store.kv();
+            let (which, anyway) = (VersionSelector::Current, Conditions::default());
+            kv.delete(&bucket, name.key(), which, anyway).await?;
+        }
+    }
+}
+
+fn begin_key(node: u64) -> Bytes {
+    Bytes::from(format!("begin-{node:x}"))
+}
+
+/// The link that a node's oldest remaining object continues from.
+pub(super) async fn begin(store: &Store, bucket: &Bucket, node: u64) -> Result<Link, KvError> {
+    Ok(find_begin(store, bucket, node).await?.0)
+}
+
+async fn find_begin(
+    store: &Store,
+    bucket: &Bucket,
+    node: u64,
+) -> Result<(Link, Option<String>), KvError> {
+    let key = begin_key(node);
+    let found = store.version(bucket, &key, &VersionSelector::Current);
+    let Some(version) = found.await? else {
+        return Ok((Link::default(), None));
+    };
+    let text = read(store, &version).await?;
+    let link = serde_json::from_slice(&text);
+    let link = link.map_err(|cause| KvError::Damaged(format!("begin-{node:x}: {cause}")))?;
+    Ok((link, Some(version.new.etag)))
+}
+
+async fn move_begin(store: &Store, bucket: &Bucket, node: u64, to: &Link) -> Result<(), KvError> {
+    let (is, etag) = find_begin(store, bucket, node).await?;
+    if is.sequence >= to.sequence {
+        return Ok(());
+    }
+    let text = Bytes::from(serde_json::to_vec(to).unwrap_or_default());
+    let unchanged = match etag {
+        Some(etag) => Conditions {
+            if_match: Some(vec![etag]),
+            ..Conditions::default()
+        },
+        None => Conditions {
+            if_none_match: Some(vec!["*".to_owned()]),
+            ..Conditions::default()
+        },
+    };
+    put(store, bucket, begin_key(node), text, &to.hash, unchanged).await
+}

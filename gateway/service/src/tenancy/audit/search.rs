@@ -1,0 +1,353 @@
+//! Searches the trail by time, so that finding one hour does not read a whole year.
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use minikv_base::ids::TenantId;
+use minikv_model::auth::principal::account_number;
+use minikv_model::object::dates;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::Audit;
+use super::batch::{self, Name};
+use super::objects::{Backwards, page, read};
+use super::record::Affected;
+use crate::store::{Bucket, KvError, Version};
+
+/// Objects that are read at a time.
+const AT_ONCE: usize = 16;
+/// Maximum objects read per response. With few matches, the response has few records and says where
+/// to continue.
+const MAX_OBJECTS: usize = 2_000;
+/// Approximate maximum records per response.
+const MAX_RECORDS: usize = 1_000;
+/// Maximum value of `last`. All of these records are held in memory at once.
+pub const MAX_LAST: usize = 10_000;
+/// An object is named for its start time, and holds records up to this much later.
+const SPAN_MS: u64 = 10_000;
+
+/// Filters for records. Any text may end with the wildcard `*`.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Search {
+    /// Milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<String>,
+    /// The object key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// A user's name, canonical id or access key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// A user, access key, policy, tenant, site, notification target or node that an admin call affected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub affected: Option<String>,
+    /// `DeleteObject`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<String>,
+    /// `ok`, `refused`, or a code such as `AccessDenied`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<String>,
+    /// The request ID from the response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
+    /// Return only this many of the newest records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = MAX_LAST))]
+    pub last: Option<usize>,
+    /// `next` from the previous response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
+}
+
+/// Oldest first.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AuditRecords")]
+pub struct Found {
+    pub records: Vec<Value>,
+    /// If set, more records may follow. Repeat the request with this value as `after`.
+    pub next: Option<String>,
+}
+
+impl Search {
+    fn takes(&self, record: &Value) -> bool {
+        let at = |path: &str| record.pointer(path).and_then(Value::as_str);
+        let is = |wanted: &Option<String>, paths: &[&str]| {
+            let wanted = wanted.as_deref();
+            wanted.is_none_or(|wanted| paths.iter().any(|path| matches(wanted, at(path))))
+        };
+        let code = at("/errorCode");
+        let outcome = match self.outcome.as_deref() {
+            None => true,
+            Some("ok") => code.is_none(),
+            Some("refused") => code.is_some(),
+            Some(wanted) => matches(wanted, code),
+        };
+        let time = at("/eventTime").and_then(dates::parse_rfc3339).unwrap_or(0);
+        let affected = self.affected.as_deref().is_none_or(|wanted| {
+            let fields = Affected::FIELDS.iter();
+            let mut names = fields.flat_map(|(field, _)| Affected::names(record, field));
+            names.any(|name| matches(wanted, Some(name)))
+        });
+        outcome
+            && affected
+            && self.since.is_none_or(|since| time >= since)
+            && self.until.is_none_or(|until| time <= until)
+            && is(&self.bucket, &["/requestParameters/bucketName"])
+            && is(&self.key, &["/requestParameters/key"])
+            && is(&self.action, &["/eventName"])
+            && is(&self.request, &["/requestID"])
+            && is(
+                &self.user,
+                &[
+                    "/userIdentity/userName",
+                    "/userIdentity/accessKeyId",
+                    "/userIdentity/sessionContext/sessionIssuer/accessKeyId",
+                    "/userIdentity/principalId",
+                ],
+            )
+    }
+
+    fn is_over(&self, name: Name) -> bool {
+        self.until
+            .is_some_and(|until| name.at_ms > until.saturating_add(SPAN_MS))
+    }
+}
+
+fn matches(wanted: &str, text: Option<&str>) -> bool {
+    let Some(text) = text else { return false };
+    match wanted.strip_suffix('*') {
+        Some(start) => text.starts_with(start),
+        None => text == wanted,
+    }
+}
+
+/// A record as a tenant's administrators see it. `None` if they may not see it.
+///
+/// They see all actions on their tenant, and their own users' actions on other tenants' buckets.
+/// For callers from other tenants they see the account but not the name, as in AWS.
+pub fn seen_by(account: &str, mut record: Value) -> Option<Value> {
+    let is = |path, text: &str| record.pointer(path).and_then(Value::as_str) == Some(text);
+    let by_own_user = is("/userIdentity/type", "IAMUser") && is("/userIdentity/accountId", account);
+    let is_s3 = is("/eventSource", "s3.amazonaws.com");
+    if by_own_user {
+        return (is_s3 || is("/recipientAccountId", account)).then_some(record);
+    }
+    if !is("/recipientAccountId", account) {
+        return None;
+    }
+    let who = record["userIdentity"].take();
+    record["userIdentity"] = match who["type"].as_str() {
+        Some("IAMUser") => json!({ "type": "AWSAccount", "accountId": who["accountId"] }),
+        kind => json!({ "type": kind }),
+    };
+    Some(record)
+}
+
+/// Which records are shown, and to whom.
+#[derive(Clone, Copy)]
+struct Sight<'a> {
+    search: &'a Search,
+    /// If set, only this tenant's records are shown.
+    account: Option<&'a str>,
+}
+
+impl Sight<'_> {
+    /// Hidden fields are not searched either.
+    fn shown(&self, record: Value) -> Option<Value> {
+        let record = match self.account {
+            Some(account) => seen_by(account, record)?,
+            None => record,
+        };
+        self.search.takes(&record).then_some(record)
+    }
+}
+
+impl Audit {
+    /// `only`: restricts the results to what this tenant's administrators may see.
+    pub async fn search(&self, search: &Search, only: Option<TenantId>) -> Result<Found, KvError> {
+        let account = only.map(account_number);
+        let sight = Sight {
+            search,
+            account: account.as_deref(),
+        };
+        let Some(bucket) = self.bucket().await? else {
+            return Ok(Found::default());
+        };
+        if let Some(last) = search.last {
+            return self.newest(&bucket, sight, last).await;
+        }
+        let mut after = match (&search.after, search.since) {
+            (Some(after), _) => Bytes::from(after.clone()),
+            (None, Some(since)) => Name::first_key(since.saturating_sub(SPAN_MS)),
+            (None, None) => Bytes::new(),
+        };
+        let (mut found, mut objects) = (Found::default(), 0);
+        while objects < MAX_OBJECTS && found.records.len() < MAX_RECORDS {
+            let versions = page(&self.inner.store, &bucket, after, 64).await?;
+            let Some(last) = versions.last() else {
+                return Ok(sorted(found));
+            };
+            after = last.key.clone();
+            objects += versions.len();
+            let is_last = Name::parse(&after).is_none_or(|name| search.is_over(name));
+            found.records.extend(self.records(versions, sight).await?);
+            if is_last {
+                return Ok(sorted(found));
+            }
+        }
+        found.next = Some(String::from_utf8_lossy(&after).into_owned());
+        Ok(sorted(found))
+    }
+
+    /// Searches backward until there are enough records.
+    async fn newest(
+        &self,
+        bucket: &Bucket,
+        sight: Sight<'_>,
+        last: usize,
+    ) -> Result<Found, KvError> {
+        let mut found = Found::default();
+        let mut backwards = Backwards::new(&self.inner.store, bucket, self.now_ms());
+        let since = sight
+            .search
+            .since
+            .map(|since| since.saturating_sub(SPAN_MS));
+        while found.records.len() < last
+            && !since.is_some_and(|since| backwards.has_given(since))
+            && let Some(mut objects) = backwards.next().await?
+        {
+            while !objects.is_empty() && found.records.len() < last {
+                let newest = objects.split_off(objects.len().saturating_sub(AT_ONCE));
+                found.records.extend(self.records(newest, sight).await?);
+            }
+        }
+        let mut found = sorted(found);
+        found
+            .records
+            .drain(..found.records.len().saturating_sub(last));
+        Ok(found)
+    }
+
+    async fn records(
+        &self,
+        versions: Vec<Version>,
+        sight: Sight<'_>,
+    ) -> Result<Vec<Value>, KvError> {
+        let is_over = |name| sight.search.is_over(name);
+        let objects = versions
+            .into_iter()
+            .filter(|version| Name::parse(&version.key).is_some_and(|name| !is_over(name)));
+        let reads = objects.map(|version| async move {
+            let object = match read(&self.inner.store, &version).await {
+                Ok(object) => object,
+                // The object has expired and been removed, or it is damaged, which `verify`
+                // reports.
+                Err(KvError::Refused(_) | KvError::Damaged(_)) => return Ok(Vec::new()),
+                Err(error) => return Err(error),
+            };
+            let lines = batch::lines(&object).unwrap_or_default();
+            let records = lines
+                .lines()
+                .filter_map(|line| serde_json::from_str(line).ok());
+            Ok(records.filter_map(|record| sight.shown(record)).collect())
+        });
+        let all: Vec<Vec<Value>> = stream::iter(reads).buffered(AT_ONCE).try_collect().await?;
+        Ok(all.into_iter().flatten().collect())
+    }
+}
+
+/// Several nodes write at the same time.
+fn sorted(mut found: Found) -> Found {
+    let time = |record: &Value| record["eventTime"].as_str().map(str::to_owned);
+    found.records.sort_by_cached_key(time);
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn search_filters_match_the_expected_records() {
+        let record = serde_json::json!({
+            "eventTime": "2026-12-24T10:00:00.500Z", "eventName": "DeleteObject",
+            "userIdentity": { "userName": "alice", "accessKeyId": "AK" },
+            "requestParameters": { "bucketName": "photos", "key": "2026/a.jpg" },
+            "errorCode": "AccessDenied",
+        });
+        let takes = |change: fn(&mut Search)| {
+            let mut search = Search::default();
+            change(&mut search);
+            search.takes(&record)
+        };
+        assert!(takes(|_| {}));
+        assert!(takes(|search| search.bucket = Some("photos".into())));
+        assert!(!takes(|search| search.bucket = Some("photo".into())));
+        assert!(takes(|search| search.key = Some("2026/*".into())));
+        assert!(takes(|search| search.user = Some("alice".into())));
+        assert!(takes(|search| search.user = Some("AK".into())));
+        assert!(takes(|search| search.action = Some("Delete*".into())));
+        assert!(takes(|search| search.outcome = Some("refused".into())));
+        assert!(takes(|search| search.outcome = Some("AccessDenied".into())));
+        assert!(!takes(|search| search.outcome = Some("ok".into())));
+        assert!(!takes(|search| search.since = Some(1_800_000_000_000)));
+        assert!(takes(|search| search.until = Some(1_800_000_000_000)));
+    }
+
+    /// Two teams share a server and a bucket. Each sees its own records, and at most the account of
+    /// the other team.
+    #[test]
+    fn tenant_sees_actions_on_it_and_by_it() {
+        let record = |source: &str, account: &str, kind: &str, recipient: &str| {
+            json!({
+                "eventSource": source, "recipientAccountId": recipient,
+                "userIdentity": { "type": kind, "accountId": account, "userName": "alice", "accessKeyId": "AK", "principalId": "id" },
+            })
+        };
+        let seen = |record: &Value, user: Option<&str>| {
+            let search = Search {
+                user: user.map(str::to_owned),
+                ..Search::default()
+            };
+            let sight = Sight {
+                search: &search,
+                account: Some("7"),
+            };
+            sight.shown(record.clone())
+        };
+        let s3 = "s3.amazonaws.com";
+        for own in [
+            record(s3, "7", "IAMUser", "7"),
+            record(s3, "7", "IAMUser", "8"),
+            record(s3, "7", "IAMUser", ""),
+            record("minikv", "7", "IAMUser", "7"),
+        ] {
+            assert_eq!(seen(&own, Some("alice")), Some(own));
+        }
+        for other in [
+            record(s3, "8", "IAMUser", "8"),
+            record(s3, "8", "IAMUser", ""),
+            record(s3, "7", "Root", "8"),
+            record("minikv", "7", "Root", ""),
+            // An operator of tenant 7 manages others.
+            record("minikv", "7", "IAMUser", ""),
+        ] {
+            assert_eq!(seen(&other, None), None, "{other}");
+        }
+        for (kind, shown) in [
+            ("IAMUser", json!({ "type": "AWSAccount", "accountId": "8" })),
+            ("Root", json!({ "type": "Root" })),
+            ("Unknown", json!({ "type": "Unknown" })),
+        ] {
+            let guest = record(s3, "8", kind, "7");
+            assert_eq!(seen(&guest, None).unwrap()["userIdentity"], shown);
+            assert_eq!(seen(&guest, Some("a*")), None, "a name can be guessed");
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Tests the trail in a real store, with objects that were removed or have expired.
+#![allow(clippy::unwrap_used)]
+
+use minikv_base::env::Env;
+use minikv_cluster::kv::Credentials;
+use minikv_node::{Limits, Node, NodeOptions};
+
+use super::batch::{Link, Name, Packed};
+use super::objects::Backwards;
+use super::search::Search;
+use super::*;
+use crate::store::{Conditions, Version, VersionSelector};
+
+struct World {
+    node: Arc<Node>,
+    dir: tempfile::TempDir,
+}
+
+impl World {
+    async fn start() -> World {
+        let dir = tempfile::tempdir().unwrap();
+        let options = NodeOptions {
+            root: Some(Credentials {
+                access_key: "AK".into(),
+                secret_key: "SK".into(),
+            }),
+            limits: Limits {
+                segment_bytes: Some(8 << 20),
+                ..Limits::default()
+            },
+            ..NodeOptions::new(dir.path())
+        };
+        let node = Node::start(Env::real(), options).await.unwrap();
+        World { node, dir }
+    }
+
+    /// Simulates a process that adds one record and exits, which produces one object.
+    async fn record(&self, what: &'static str) -> Audit {
+        clock::sleep(Duration::from_millis(2)).await;
+        let keep = Keep {
+            days: 1,
+            bytes: 1 << 30,
+        };
+        let store = Store::local(self.node.kv());
+        let audit = Audit::start(store, self.node.id(), Some(self.dir.path()), keep);
+        let now = audit.now_ms();
+        audit.note(move |lines| lines.add_missing(now, what, 1));
+        audit.stop(Duration::from_secs(60)).await;
+        audit
+    }
+}
+
+async fn objects(audit: &Audit) -> Vec<Version> {
+    let bucket = audit.bucket().await.unwrap().unwrap();
+    let all = objects::page(&audit.inner.store, &bucket, bytes::Bytes::new(), 100).await;
+    all.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_trail_object_is_detected() {
+    let world = World::start().await;
+    for what in ["one", "two", "three"] {
+        world.record(what).await;
+    }
+    let audit = world.record("four").await;
+    let whole = audit.verify().await.unwrap();
+    assert_eq!((whole.objects, whole.records), (4, 4));
+    assert!(whole.problems.is_empty(), "{:?}", whole.problems);
+
+    let bucket = audit.bucket().await.unwrap().unwrap();
+    let second = objects(&audit).await[1].key.clone();
+    let (which, anyway) = (VersionSelector::Current, Conditions::default());
+    let kv = world.node.kv();
+    kv.delete(&bucket, second, which, anyway).await.unwrap();
+    let cut = audit.verify().await.unwrap();
+    assert_eq!(cut.problems.len(), 1, "{:?}", cut.problems);
+    assert!(cut.problems[0].ends_with("objects before it are missing: 1"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_removes_old_records_and_keeps_the_chain_intact() {
+    let world = World::start().await;
+    for what in ["one", "two"] {
+        world.record(what).await;
+    }
+    let audit = world.record("three").await;
+    // Enough space for the newest object only.
+    let bytes = objects(&audit).await[2].new.size;
+    let keep = Keep { days: 1, bytes };
+    retention::tidy(&audit, keep).await.unwrap();
+    let audit = world.record("four").await;
+    let left = audit
+        .search(&Search::default(), None)
+        .await
+        .unwrap()
+        .records;
+    let left: Vec<&str> = left
+        .iter()
+        .map(|record| record["eventName"].as_str().unwrap())
+        .collect();
+    assert_eq!(left.last(), Some(&"four"));
+    assert!(!left.contains(&"one") && !left.contains(&"two"), "{left:?}");
+    let verified = audit.verify().await.unwrap();
+    assert!(verified.problems.is_empty(), "{:?}", verified.problems);
+    let newest = Search {
+        last: Some(1),
+        ..Search::default()
+    };
+    let newest = audit.search(&newest, None).await.unwrap().records;
+    assert_eq!(newest[0]["eventName"], "four");
+}
+
+/// A node was offline for a year while other nodes kept writing.
+#[tokio::test(flavor = "multi_thread")]
+async fn node_continues_its_chain_however_old_its_last_object_is() {
+    let world = World::start().await;
+    let audit = world.record("one").await;
+    let (store, anyway) = (&audit.inner.store, Conditions::default);
+    let bucket = audit.bucket().await.unwrap().unwrap();
+    // Backdate the node's object by a year.
+    let first = objects(&audit).await.remove(0);
+    let own = objects::read(store, &first).await.unwrap();
+    let now_ms = audit.now_ms();
+    let year_ago = Name {
+        at_ms: now_ms - 365 * 86_400_000,
+        node: audit.inner.node,
+    };
+    let put = objects::put(store, &bucket, year_ago.key(), own, "", anyway());
+    put.await.unwrap();
+    let kv = world.node.kv();
+    let removed = kv.delete(&bucket, first.key, VersionSelector::Current, anyway());
+    removed.await.unwrap();
+    let mut link = Link::default();
+    for hour in (0..30).rev() {
+        let (object, next) = Packed::new(b"{}\n").unwrap().seal(&link);
+        let name = Name {
+            at_ms: now_ms - hour * 3_600_000,
+            node: 77,
+        };
+        let put = objects::put(store, &bucket, name.key(), object, "", anyway());
+        put.await.unwrap();
+        link = next;
+    }
+
+    let mut given = Vec::new();
+    let mut backwards = Backwards::new(store, &bucket, now_ms);
+    while let Some(step) = backwards.next().await.unwrap() {
+        drop(given.splice(0..0, step.into_iter().map(|version| version.key)));
+    }
+    let all = objects(&audit).await.into_iter();
+    let all: Vec<_> = all.map(|version| version.key).collect();
+    assert_eq!(given, all, "each object once, the newest first");
+
+    let audit = world.record("two").await;
+    let verified = audit.verify().await.unwrap();
+    assert_eq!(verified.objects, 32);
+    assert!(verified.problems.is_empty(), "{:?}", verified.problems);
+}
+
+/// After an idle year, none of a node's objects remain. A gap in its later objects must still be
+/// detected.
+#[tokio::test(flavor = "multi_thread")]
+async fn chain_continues_after_all_its_objects_expired() {
+    let world = World::start().await;
+    world.record("one").await;
+    let audit = world.record("two").await;
+    let nothing = Keep { days: 1, bytes: 0 };
+    retention::tidy(&audit, nothing).await.unwrap();
+    for what in ["three", "four"] {
+        world.record(what).await;
+    }
+    let audit = world.record("five").await;
+    let verified = audit.verify().await.unwrap();
+    assert_eq!(verified.records, 3);
+    assert!(verified.problems.is_empty(), "{:?}", verified.problems);
+    let bucket = audit.bucket().await.unwrap().unwrap();
+    let second = objects(&audit).await[1].key.clone();
+    let kv = world.node.kv();
+    let removed = kv.delete(
+        &bucket,
+        second,
+        VersionSelector::Current,
+        Conditions::default(),
+    );
+    removed.await.unwrap();
+    assert_eq!(audit.verify().await.unwrap().problems.len(), 1);
+}
+
+/// A bit of the newest object has flipped on a single node's disk. Later events must still be
+/// recorded.
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_last_object_does_not_stop_the_trail() {
+    let world = World::start().await;
+    let audit = world.record("one").await;
+    let bucket = audit.bucket().await.unwrap().unwrap();
+    let damaged = Name {
+        at_ms: audit.now_ms(),
+        node: audit.inner.node,
+    };
+    let (store, anyway) = (&audit.inner.store, Conditions::default());
+    let object = bytes::Bytes::from_static(b"damaged");
+    let put = objects::put(store, &bucket, damaged.key(), object, "", anyway);
+    put.await.unwrap();
+    let audit = world.record("two").await;
+    let verified = audit.verify().await.unwrap();
+    assert_eq!((verified.objects, verified.records), (3, 2));
+    assert_eq!(verified.problems.len(), 1, "{:?}", verified.problems);
+    assert!(verified.problems[0].contains("cannot be read"));
+}

@@ -1,0 +1,180 @@
+//! Reads the whole trail, and reports missing or modified objects.
+//!
+//! It cannot detect the removal of a node's newest objects if the node has written nothing since,
+//! or the removal of a gateway's whole chain.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use minikv_model::object::dates;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Audit;
+use super::batch::{self, Head, Link, Name};
+use super::objects::{page, read};
+use super::retention::begin;
+use crate::store::KvError;
+
+/// Objects that are read at a time.
+const AT_ONCE: usize = 16;
+/// Maximum problems that are listed individually.
+const MAX_TOLD: usize = 100;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AuditVerified")]
+pub struct Verified {
+    pub records: u64,
+    pub objects: u64,
+    /// The time of the oldest object.
+    pub since: Option<String>,
+    /// Descriptions of the missing or modified objects.
+    pub problems: Vec<String>,
+    /// The number of additional problems that are not listed.
+    pub more_problems: u64,
+}
+
+impl Verified {
+    fn tell(&mut self, problem: String) {
+        match self.problems.len() < MAX_TOLD {
+            true => self.problems.push(problem),
+            false => self.more_problems += 1,
+        }
+    }
+}
+
+impl Audit {
+    pub async fn verify(&self) -> Result<Verified, KvError> {
+        let mut all = Verified::default();
+        let Some(bucket) = self.bucket().await? else {
+            return Ok(all);
+        };
+        let store = &self.inner.store;
+        let mut chains: BTreeMap<u64, Chain> = BTreeMap::new();
+        let mut after = Bytes::new();
+        loop {
+            let versions = page(store, &bucket, after, 1_000).await?;
+            after = match versions.last() {
+                Some(last) => last.key.clone(),
+                None => return Ok(all),
+            };
+            let objects = versions.into_iter().filter_map(|version| {
+                let name = Name::parse(&version.key)?;
+                Some(async move { (name, read(store, &version).await) })
+            });
+            let mut objects = stream::iter(objects).buffered(AT_ONCE);
+            while let Some((name, object)) = objects.next().await {
+                let mut chain = match chains.remove(&name.node) {
+                    Some(chain) => chain,
+                    None => Chain::after(begin(store, &bucket, name.node).await?),
+                };
+                let object = match object {
+                    Ok(object) => batch::open(&object).map_err(|error| error.to_string()),
+                    Err(error @ KvError::Damaged(_)) => Err(error.to_string()),
+                    Err(error) => return Err(error),
+                };
+                let when = dates::rfc3339(name.at_ms);
+                let found = match object {
+                    Ok((head, link)) => {
+                        all.records += head.records;
+                        chain.check(&head, link)
+                    }
+                    Err(problem) => Some(problem),
+                };
+                chains.insert(name.node, chain);
+                if let Some(problem) = found {
+                    all.tell(format!("node {:x}, {when}: {problem}", name.node));
+                }
+                all.objects += 1;
+                all.since.get_or_insert(when);
+            }
+        }
+    }
+}
+
+/// One node's objects, as far as they have been read.
+struct Chain {
+    /// Objects up to this sequence number may have been removed by retention.
+    begin: u64,
+    last: Link,
+}
+
+impl Chain {
+    fn after(begin: Link) -> Chain {
+        Chain {
+            begin: begin.sequence,
+            last: begin,
+        }
+    }
+
+    /// Returns the problem between the previous object and this one, if any.
+    fn check(&mut self, head: &Head, link: Link) -> Option<String> {
+        if head.sequence <= self.begin {
+            return None;
+        }
+        let next = self.last.sequence + 1;
+        let problem = if head.sequence > next {
+            let missing = head.sequence - next;
+            Some(format!("objects before it are missing: {missing}"))
+        } else if head.sequence < next {
+            Some("it is a duplicate".to_owned())
+        } else if head.previous != self.last.hash {
+            Some("the object before it was changed".to_owned())
+        } else {
+            None
+        };
+        self.last = link;
+        problem
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::tenancy::audit::batch::Packed;
+
+    fn objects(count: usize) -> Vec<(Head, Link)> {
+        let mut link = Link::default();
+        let sealed = (0..count).map(|number| {
+            let packed = Packed::new(format!("{{\"n\":{number}}}\n").as_bytes()).unwrap();
+            let (object, next) = packed.seal(&link);
+            link = next;
+            batch::open(&object).unwrap()
+        });
+        sealed.collect()
+    }
+
+    fn problems(objects: &[(Head, Link)], begin: Link) -> Vec<String> {
+        let mut chain = Chain::after(begin);
+        let check = |(head, link): &(Head, Link)| chain.check(head, link.clone());
+        objects.iter().filter_map(check).collect()
+    }
+
+    #[test]
+    fn missing_and_modified_objects_are_detected() {
+        let whole = objects(5);
+        assert!(problems(&whole, Link::default()).is_empty());
+        let mut cut = whole.clone();
+        cut.drain(1..3);
+        let said = ["objects before it are missing: 2"];
+        assert_eq!(problems(&cut, Link::default()), said);
+        assert_eq!(problems(&whole[2..], Link::default()), said, "a beginning");
+        let mut changed = whole.clone();
+        changed[2].1.hash = "another".to_owned();
+        let said = ["the object before it was changed"];
+        assert_eq!(problems(&changed, Link::default()), said);
+    }
+
+    /// Retention removes old objects, and the chain then starts later.
+    #[test]
+    fn objects_removed_by_retention_are_not_reported_missing() {
+        let whole = objects(5);
+        let begin = whole[2].1.clone();
+        for left in 0..=3 {
+            assert!(problems(&whole[left..], begin.clone()).is_empty());
+        }
+        assert_eq!(problems(&whole[4..], begin).len(), 1);
+    }
+}

@@ -1,0 +1,237 @@
+//! Shared logic for changing tenants, users, access keys and policies.
+//!
+//! ```text
+//!   read: the caller's scope, the user, its policies ── decide ── one entry, only while all that is still true
+//! ```
+//! Always true:
+//! * each change is a single entry, so it is atomic across a crash;
+//! * a caller can manage only users and policies whose permissions it has itself (`rights`).
+
+use minikv_base::ids::TenantId;
+use minikv_cluster::kv::{EngineError, IdentityChange, IdentityView, KvError, Tenant};
+use minikv_model::auth::policy::{Dialect, Policy};
+
+use super::rights::Rights;
+use super::rows::{self, ALL_TENANTS};
+use super::{PolicyText, policy_text};
+use crate::tenancy::tenant::is_system;
+
+/// Why nothing was changed. The message says what to do.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ChangeError {
+    #[error("{0}")]
+    NotFound(String),
+    #[error("{0}")]
+    Exists(String),
+    /// Something else still needs it.
+    #[error("{0}")]
+    InUse(String),
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0}")]
+    Denied(String),
+    #[error(transparent)]
+    Kv(#[from] KvError),
+}
+
+pub(super) type Planned<T> = Result<Result<(IdentityChange, T), ChangeError>, EngineError>;
+
+/// A user, as a caller names it.
+#[derive(Clone, Copy)]
+pub struct UserRef<'a> {
+    /// None: the caller's tenant.
+    pub tenant: Option<&'a str>,
+    pub name: &'a str,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Life {
+    Enable,
+    Disable,
+    Delete,
+}
+
+impl Life {
+    /// The action as a past participle, for messages.
+    pub fn word(self) -> &'static str {
+        match self {
+            Life::Enable => "enabled",
+            Life::Disable => "disabled",
+            Life::Delete => "deleted",
+        }
+    }
+}
+
+// ---- helpers shared by the plans ----
+
+/// The tenant that a caller names, or its own.
+pub(super) fn tenant(
+    view: &IdentityView<'_>,
+    by: Rights<'_>,
+    name: Option<&str>,
+) -> Result<Result<Tenant, ChangeError>, EngineError> {
+    let found = match name {
+        None => view.tenant(by.who.tenant)?,
+        Some(name) => {
+            let mut all = view.tenants()?.into_iter();
+            all.find(|tenant| tenant.name == name && !is_system(name))
+        }
+    };
+    Ok(match found {
+        Some(tenant) if by.reaches(tenant.id) => Ok(tenant),
+        // Do not reveal whether the tenant exists.
+        _ if !by.all_tenants => Err(only_own_tenant()),
+        _ => Err(ChangeError::NotFound(format!(
+            "there is no tenant {}; list tenants with minikv tenant ls, or create it with minikv tenant create",
+            name.unwrap_or_default()
+        ))),
+    })
+}
+
+/// The scope of a policy: one tenant, or all tenants.
+pub(super) fn scope(
+    view: &IdentityView<'_>,
+    by: Rights<'_>,
+    name: Option<&str>,
+) -> Result<Result<TenantId, ChangeError>, EngineError> {
+    match name {
+        None if by.all_tenants => Ok(Ok(ALL_TENANTS)),
+        name => Ok(tenant(view, by, name)?.map(|tenant| tenant.id)),
+    }
+}
+
+/// A user that the caller may manage: itself, if its key is unrestricted, or a user whose
+/// permissions it also has.
+pub(super) fn managed_user(
+    view: &IdentityView<'_>,
+    by: Rights<'_>,
+    who: UserRef<'_>,
+) -> Result<Result<(Tenant, rows::User), ChangeError>, EngineError> {
+    let tenant = settled!(tenant(view, by, who.tenant)?);
+    let Some(user) = rows::user(view, tenant.id, who.name)? else {
+        let (name, of) = (who.name, &tenant.name);
+        let words = match who.tenant {
+            None if by.all_tenants => format!(
+                "there is no user {name} in tenant {of}; list the users of all tenants with minikv user ls, or select another tenant with --tenant NAME"
+            ),
+            _ => format!(
+                "there is no user {name} in tenant {of}; list users with minikv user ls --tenant {of}"
+            ),
+        };
+        return Ok(Err(ChangeError::NotFound(words)));
+    };
+    if !is_own(by, &user) {
+        for policy in &user.policies {
+            settled!(may_pass_on(view, by, tenant.id, policy)?);
+        }
+    }
+    Ok(Ok((tenant, user)))
+}
+
+/// Whether `user` is the caller, and the caller's key has all of the user's permissions.
+pub(super) fn is_own(by: Rights<'_>, user: &rows::User) -> bool {
+    by.who.is_owner(&user.id) && by.is_whole()
+}
+
+pub(super) fn managed_key(
+    view: &IdentityView<'_>,
+    by: Rights<'_>,
+    access_key: &str,
+) -> Result<Result<rows::Key, ChangeError>, EngineError> {
+    let none = || {
+        let words =
+            format!("there is no access key {access_key}; list keys with minikv access-key ls");
+        Ok(Err(ChangeError::NotFound(words)))
+    };
+    let Some(key) = rows::key_of(view, access_key)? else {
+        return none();
+    };
+    let tenant = TenantId(key.tenant);
+    let of_tenant = view.tenant(tenant)?.filter(|_| by.reaches(tenant));
+    let Some(of_tenant) = of_tenant else {
+        return none();
+    };
+    let who = UserRef {
+        tenant: Some(&of_tenant.name),
+        name: &key.user,
+    };
+    let (_, user) = settled!(managed_user(view, by, who)?);
+    match user.id == key.user_id {
+        true => Ok(Ok(key)),
+        false => none(),
+    }
+}
+
+/// Whether the caller may attach the named policy to a user of this tenant.
+pub(super) fn may_pass_on(
+    view: &IdentityView<'_>,
+    by: Rights<'_>,
+    tenant: TenantId,
+    name: &str,
+) -> Result<Result<(), ChangeError>, EngineError> {
+    Ok(match policy_text(view, tenant, name)? {
+        None => Err(no_policy(name)),
+        Some(PolicyText::BuiltIn(builtin)) => covers(by, name, &builtin.policy),
+        Some(PolicyText::Put(row)) => covers_stored(by, name, &row),
+    })
+}
+
+pub(super) fn covers_stored(
+    by: Rights<'_>,
+    name: &str,
+    row: &rows::PolicyRow,
+) -> Result<(), ChangeError> {
+    covers(by, name, &parse(row.text.as_bytes(), row.dialect)?)
+}
+
+/// The dialect of a policy that is being written. `stored`: that of the policy it replaces.
+pub(super) fn dialect_for(
+    requested: Option<Dialect>,
+    stored: Option<Dialect>,
+) -> Result<Dialect, ChangeError> {
+    match (requested, stored) {
+        (Some(requested), Some(stored)) if requested != stored => {
+            Err(ChangeError::Exists(format!(
+                "the existing policy has the {stored} dialect, which cannot change; create a new policy or access key with the {requested} dialect"
+            )))
+        }
+        _ => Ok(stored.or(requested).unwrap_or_default()),
+    }
+}
+
+pub(super) fn covers(by: Rights<'_>, name: &str, policy: &Policy) -> Result<(), ChangeError> {
+    by.covers(policy).map_err(|action| {
+        ChangeError::Denied(format!(
+            "the policy {name} covers {}, which your own policies do not allow unconditionally on all resources; you cannot grant more permissions than you have",
+            action.name()
+        ))
+    })
+}
+
+pub(super) fn parse(text: &[u8], dialect: Dialect) -> Result<Policy, ChangeError> {
+    let parsed = Policy::parse_user(text, dialect);
+    parsed.map_err(|error| ChangeError::Invalid(error.to_string()))
+}
+
+// ---- errors ----
+
+pub(super) fn only_own_tenant() -> ChangeError {
+    ChangeError::Denied(
+        "you can manage only your own tenant; omit --tenant, or use the key of an administrator of all tenants".to_owned(),
+    )
+}
+
+/// `what`: the kind of thing, with its article. `least`: the minimum length of its name.
+pub(super) fn bad_name((what, least): (&str, usize), name: &str) -> ChangeError {
+    let shown = &name[..name.floor_char_boundary(128)];
+    let more = if shown.len() < name.len() { "…" } else { "" };
+    ChangeError::Invalid(format!(
+        "`{shown}{more}` cannot be the name of {what}: use {least} to 128 letters, digits or any of `-_.@+`"
+    ))
+}
+
+pub(super) fn no_policy(name: &str) -> ChangeError {
+    ChangeError::NotFound(format!(
+        "there is no policy {name}; list policies with minikv policy ls, or create it with minikv policy put {name} FILE"
+    ))
+}

@@ -1,0 +1,173 @@
+//! Tracks the day on which each access key was last used, across all nodes.
+//!
+//! ```text
+//!   a valid signature         marks the key, in memory (`auth::access_key`)
+//!   every minute              the marks become days; new ones go into one small object that all nodes share
+//!   minikv access-key ls      reads it
+//! ```
+//! Always true:
+//! * requests cause no writes for this, and an idle server writes nothing;
+//! * a day only moves forward, whichever node writes it.
+//!
+//! A killed process loses the last minute.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use minikv_base::jobs::{Progress, Schedule};
+use minikv_model::auth::access_key::KeyStore;
+use minikv_model::object::dates;
+use minikv_model::object::etag::hex;
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+
+use super::rows;
+use crate::store::{Conditions, KvError, Refusal, Store, VersionSelector};
+use crate::tenancy::audit::{self, objects};
+
+const INTERVAL: Duration = Duration::from_secs(60);
+const DAY_MS: u64 = 86_400_000;
+
+/// Stored next to the audit trail, in the server's own bucket.
+const OBJECT: &[u8] = b"last-used";
+
+/// Access keys, each with a day: days since 1970.
+type Days = BTreeMap<String, u64>;
+
+/// See the module documentation. Cheap to clone.
+#[derive(Clone)]
+pub struct LastUsed {
+    store: Store,
+    keys: Arc<KeyStore>,
+    /// Uses that this node has seen but not yet written.
+    pub(super) seen: Arc<Mutex<Days>>,
+    /// Uses that this node has written. Past days are dropped.
+    written: Arc<Mutex<Days>>,
+}
+
+impl LastUsed {
+    /// Starts a job that writes new uses every minute.
+    pub fn start(store: Store, keys: Arc<KeyStore>) -> LastUsed {
+        let last_used = LastUsed::new(store, keys);
+        let writer = last_used.clone();
+        let jobs = last_used.store.kv().jobs();
+        jobs.spawn("key-last-used", Schedule::every(INTERVAL), move || {
+            let writer = writer.clone();
+            async move {
+                writer.write().await?;
+                Ok(Progress::Idle)
+            }
+        });
+        last_used
+    }
+
+    pub(super) fn new(store: Store, keys: Arc<KeyStore>) -> LastUsed {
+        LastUsed {
+            store,
+            keys,
+            seen: Arc::default(),
+            written: Arc::default(),
+        }
+    }
+
+    /// Writes new uses. If the write fails, they are kept for the next attempt.
+    pub async fn write(&self) -> Result<(), KvError> {
+        self.look();
+        let new = self.seen.lock().clone();
+        if new.is_empty() {
+            return Ok(());
+        }
+        // Another node may write at the same moment.
+        while !self.add(&new).await? {}
+        self.seen
+            .lock()
+            .retain(|key, day| new.get(key) != Some(day));
+        merge(&mut self.written.lock(), &new);
+        Ok(())
+    }
+
+    /// `false`: another node has written since this one read.
+    async fn add(&self, new: &Days) -> Result<bool, KvError> {
+        let bucket = audit::own_bucket(self.store.kv()).await?;
+        let (mut days, etag) = self.read().await?;
+        let before = days.clone();
+        merge(&mut days, new);
+        let keys = self.store.kv().identities(rows::keys).await?;
+        let keys: BTreeSet<String> = keys.into_iter().map(|(key, _)| key).collect();
+        days.retain(|key, _| keys.contains(key));
+        if days == before {
+            return Ok(true);
+        }
+        let mut unchanged = Conditions::default();
+        match etag {
+            Some(etag) => unchanged.if_match = Some(vec![etag]),
+            None => unchanged.if_none_match = Some(vec!["*".to_owned()]),
+        }
+        let text = Bytes::from(serde_json::to_vec(&days).unwrap_or_default());
+        let (key, hash) = (Bytes::from_static(OBJECT), hex(&Sha256::digest(&text)));
+        let put = objects::put(&self.store, &bucket, key, text, &hash, unchanged);
+        match put.await {
+            Ok(()) => Ok(true),
+            Err(KvError::Refused(Refusal::PreconditionFailed | Refusal::NoSuchKey)) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The last day of each key as `2026-12-24`. Absent: unknown.
+    pub async fn days(&self) -> BTreeMap<String, String> {
+        self.look();
+        let mut days = match self.read().await {
+            Ok((days, _)) => days,
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the last-used dates of access keys");
+                Days::new()
+            }
+        };
+        merge(&mut days, &self.seen.lock());
+        let named = days.into_iter().map(|(key, day)| {
+            let mut text = dates::rfc3339(day * DAY_MS);
+            text.truncate("2026-12-24".len());
+            (key, text)
+        });
+        named.collect()
+    }
+
+    /// Turns marks into days.
+    pub(super) fn look(&self) {
+        let today = self.store.kv().now_ms() / DAY_MS;
+        let mut written = self.written.lock();
+        written.retain(|_, day| *day >= today);
+        let mut seen = self.seen.lock();
+        for key in self.keys.take_used() {
+            if !written.contains_key(&key) {
+                seen.insert(key, today);
+            }
+        }
+    }
+
+    /// The days that all nodes have written, and the object's ETag, which is `None` if the object
+    /// does not exist yet.
+    async fn read(&self) -> Result<(Days, Option<String>), KvError> {
+        let none = (Days::new(), None);
+        let Some(bucket) = self.store.kv().bucket(audit::BUCKET).await? else {
+            return Ok(none);
+        };
+        let which = VersionSelector::Current;
+        let Some(version) = self.store.version(&bucket, OBJECT, &which).await? else {
+            return Ok(none);
+        };
+        let text = objects::read(&self.store, &version).await?;
+        // An unreadable object is rewritten.
+        let days = serde_json::from_slice(&text).unwrap_or_default();
+        Ok((days, Some(version.new.etag)))
+    }
+}
+
+fn merge(days: &mut Days, new: &Days) {
+    for (key, day) in new {
+        let known = days.entry(key.clone()).or_default();
+        *known = (*known).max(*day);
+    }
+}

@@ -1,0 +1,32 @@
+//! Looks up the names that the audit trail records for an admin call.
+
+use minikv_base::ids::TenantId;
+use minikv_cluster::kv::{EngineError, IdentityView, KvError};
+
+use super::rights::Rights;
+use super::{Identities, rows};
+
+impl Identities {
+    pub async fn tenant_name(&self, id: TenantId) -> Result<Option<String>, KvError> {
+        let tenant = self.kv.identities(|view| view.tenant(id)).await?;
+        Ok(tenant.map(|tenant| tenant.name))
+    }
+
+    /// The user and tenant of an access key. `None` if the key does not exist or is outside the
+    /// caller's scope.
+    pub async fn key_owner(
+        &self,
+        by: Rights<'_>,
+        access_key: &str,
+    ) -> Result<Option<(String, String)>, KvError> {
+        let look = |view: &IdentityView<'_>| -> Result<_, EngineError> {
+            let key = rows::key_of(view, access_key)?;
+            let Some(key) = key.filter(|key| by.reaches(TenantId(key.tenant))) else {
+                return Ok(None);
+            };
+            let tenant = view.tenant(TenantId(key.tenant))?;
+            Ok(tenant.map(|tenant| (key.user, tenant.name)))
+        };
+        self.kv.identities(look).await
+    }
+}

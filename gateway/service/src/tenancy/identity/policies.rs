@@ -1,0 +1,158 @@
+//! Creates policies and attaches them to users.
+//!
+//! Always true: an attached policy cannot be deleted, because it could deny something.
+
+use minikv_cluster::kv::{IdentityChange, IdentityView, KvError, POLICY_DIALECTS};
+use minikv_model::auth::policy::{Dialect, builtin};
+use minikv_model::config::users::is_word;
+
+use super::Identities;
+use super::change::{
+    ChangeError, Planned, UserRef, bad_name, covers, covers_stored, dialect_for, managed_user,
+    may_pass_on, no_policy, parse, scope,
+};
+use super::rights::Rights;
+use super::rows::{self, ALL_TENANTS};
+
+impl Identities {
+    /// The dialect of new policies that arrive through MinIO's admin API, unless the server is
+    /// configured otherwise. A store created before dialects existed keeps using the AWS dialect.
+    pub async fn dialect_of_minio_api(&self) -> Result<Dialect, KvError> {
+        let is_new = self
+            .kv
+            .identities(|view| view.was_created_with(POLICY_DIALECTS));
+        Ok(if is_new.await? {
+            Dialect::Minio
+        } else {
+            Dialect::Aws
+        })
+    }
+
+    /// Requires the cluster version at which every node interprets this policy the same way. An
+    /// invalid policy is rejected later.
+    pub(super) async fn require_version_for(
+        &self,
+        text: &[u8],
+        requested: Option<Dialect>,
+    ) -> Result<(), KvError> {
+        let policy = parse(text, requested.unwrap_or_default());
+        if policy.is_ok_and(|policy| policy.uses_minio_features()) {
+            self.kv.require_version(POLICY_DIALECTS).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates or replaces a policy. Without a tenant, it applies to all tenants if the caller may
+    /// manage all of them. Without a dialect, a new policy uses the AWS dialect.
+    pub async fn put_policy(
+        &self,
+        by: Rights<'_>,
+        of: Option<&str>,
+        name: &str,
+        text: &[u8],
+        dialect: Option<Dialect>,
+    ) -> Result<(), ChangeError> {
+        if !is_word(name) {
+            return Err(bad_name(("a policy", 1), name));
+        }
+        if builtin::find(name).is_some() {
+            return Err(built_in(name));
+        }
+        self.require_version_for(text, dialect).await?;
+        let changed_ms = self.kv.now_ms();
+        let plan = |view: &IdentityView<'_>| -> Planned<()> {
+            let of = settled!(scope(view, by, of)?);
+            let old = rows::policy(view, of, name)?;
+            let dialect = settled!(dialect_for(dialect, old.as_ref().map(|old| old.dialect)));
+            let parsed = settled!(parse(text, dialect));
+            settled!(covers(by, name, &parsed));
+            if let Some(old) = old {
+                settled!(covers_stored(by, name, &old));
+            } else if of != ALL_TENANTS && rows::policy(view, ALL_TENANTS, name)?.is_some() {
+                // It would shadow that policy for the users who have it attached.
+                refuse!(
+                    Exists,
+                    "policy {name} already exists for all tenants; choose another name"
+                );
+            }
+            let row = rows::encode(&rows::PolicyRow {
+                text: parsed.text().to_owned(),
+                changed_ms,
+                dialect,
+            });
+            let change = IdentityChange::Put(rows::policy_key(of, name), row);
+            Ok(Ok((change, ())))
+        };
+        self.kv.change_identity(plan).await
+    }
+
+    pub async fn delete_policy(
+        &self,
+        by: Rights<'_>,
+        of: Option<&str>,
+        name: &str,
+    ) -> Result<(), ChangeError> {
+        if builtin::find(name).is_some() {
+            return Err(built_in(name));
+        }
+        let plan = |view: &IdentityView<'_>| -> Planned<()> {
+            let of = settled!(scope(view, by, of)?);
+            let Some(old) = rows::policy(view, of, name)? else {
+                return Ok(Err(no_policy(name)));
+            };
+            settled!(covers_stored(by, name, &old));
+            let users = rows::users(view, (of != ALL_TENANTS).then_some(of))?;
+            let mut users = users.iter();
+            if let Some((tenant, user, _)) =
+                users.find(|(_, _, user)| user.policies.iter().any(|has| has == name))
+            {
+                let tenant = view.tenant(*tenant)?.map(|tenant| tenant.name);
+                let tenant = tenant.unwrap_or_default();
+                refuse!(
+                    InUse,
+                    "user {user} of tenant {tenant} has the policy {name}; detach it first: minikv policy detach {name} --user {user} --tenant {tenant}"
+                );
+            }
+            let change = IdentityChange::Delete(rows::policy_key(of, name));
+            Ok(Ok((change, ())))
+        };
+        self.kv.change_identity(plan).await
+    }
+
+    /// Attaches a policy to a user, or detaches it.
+    pub async fn attach_policy(
+        &self,
+        by: Rights<'_>,
+        who: UserRef<'_>,
+        policy: &str,
+        attach: bool,
+    ) -> Result<(), ChangeError> {
+        let plan = |view: &IdentityView<'_>| -> Planned<()> {
+            let (tenant, mut user) = settled!(managed_user(view, by, who)?);
+            let has = user.policies.iter().any(|name| name == policy);
+            // Also required to detach, even from oneself, because the policy may be what restricts
+            // the user.
+            settled!(may_pass_on(view, by, tenant.id, policy)?);
+            match (attach, has) {
+                (true, true) => return Ok(Ok((IdentityChange::Nothing, ()))),
+                (true, false) => user.policies.push(policy.to_owned()),
+                (false, true) => user.policies.retain(|name| name != policy),
+                (false, false) => refuse!(
+                    NotFound,
+                    "user {} does not have the policy {policy}; it has: {}",
+                    who.name,
+                    user.policies.join(", ")
+                ),
+            }
+            let key = rows::user_key(tenant.id, who.name);
+            Ok(Ok((IdentityChange::Put(key, rows::encode(&user)), ())))
+        };
+        self.kv.change_identity(plan).await
+    }
+}
+
+fn built_in(name: &str) -> ChangeError {
+    ChangeError::InUse(format!(
+        "{name} is built in and cannot be changed; choose another name for your own policy"
+    ))
+}

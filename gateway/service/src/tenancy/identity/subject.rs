@@ -1,0 +1,126 @@
+//! The user or key that an administrator queries, resolved as it would be for one of its own
+//! requests.
+//!
+//! Always true: only a caller that may manage a user can see that user's permissions.
+
+use std::sync::Arc;
+
+use minikv_base::ids::TenantId;
+use minikv_cluster::kv::{EngineError, IdentityView};
+use minikv_model::auth::member::Member;
+use minikv_model::auth::principal::{Principal, Role};
+
+use super::change::{ChangeError, UserRef, managed_key, managed_user};
+use super::rights::Rights;
+use super::{Identities, PolicyText, parse_all, policies_of, rows};
+use crate::tenancy::tenant::TenantSettings;
+
+pub struct Subject {
+    pub who: Arc<Principal>,
+    /// The user as command-line options: `--user alice --tenant acme`. Empty if the user is not in
+    /// the directory.
+    pub named: String,
+}
+
+/// A subject, or the reason why all of its requests are rejected.
+pub type Known = Result<Subject, String>;
+
+/// A user's rows, before its policies are parsed.
+struct Read {
+    tenant: TenantId,
+    named: String,
+    user: rows::User,
+    policies: Vec<(String, PolicyText)>,
+    /// The name of its tenant, if the tenant has its own bucket namespace.
+    own_names: Option<String>,
+    revision: u64,
+}
+
+impl Identities {
+    /// A user, as if it had an unrestricted key.
+    pub async fn subject(&self, by: Rights<'_>, who: UserRef<'_>) -> Result<Known, ChangeError> {
+        let look = |view: &IdentityView<'_>| -> Result<Result<Read, ChangeError>, EngineError> {
+            let (tenant, user) = settled!(managed_user(view, by, who)?);
+            let has_own_names = TenantSettings::decode(&tenant.settings).own_names;
+            Ok(Ok(Read {
+                tenant: tenant.id,
+                named: named(who.name, &tenant.name),
+                policies: policies_of(view, tenant.id, who.name, &user)?,
+                user,
+                own_names: has_own_names.then_some(tenant.name),
+                revision: view.revision()?,
+            }))
+        };
+        let read = self.kv.identities(look).await??;
+        if !read.user.enabled {
+            let words = format!(
+                "the user is disabled; minikv user enable {}",
+                read.named.trim_start_matches("--user ")
+            );
+            return Ok(Err(words));
+        }
+        let member = Member {
+            user: who.name.into(),
+            policies: parse_all(read.policies).map_err(minikv_cluster::kv::KvError::Damaged)?,
+            narrowed_by: None,
+            expires_ms: None,
+            secret: "".into(),
+            revision: read.revision,
+        };
+        let principal = Principal::member("", read.tenant, &read.user.id, member);
+        Ok(Ok(Subject {
+            who: Arc::new(principal.with_own_names(read.own_names.as_deref())),
+            named: read.named,
+        }))
+    }
+
+    /// The holder of an access key, with that key's permissions.
+    pub async fn subject_with_key(
+        &self,
+        by: Rights<'_>,
+        access_key: &str,
+    ) -> Result<Known, ChangeError> {
+        // A key from the config file, which only root manages.
+        if let Some(key) = self.keys.get(access_key)
+            && self.keys.is_fixed(access_key)
+            && (by.who.role == Role::Root || *by.who.access_key == *access_key)
+        {
+            let (who, named) = (key.principal().clone(), String::new());
+            return Ok(Ok(Subject { who, named }));
+        }
+        let look = |view: &IdentityView<'_>| -> Result<Result<_, ChangeError>, EngineError> {
+            let key = settled!(managed_key(view, by, access_key)?);
+            let tenant = TenantId(key.tenant);
+            let user = rows::user(view, tenant, &key.user)?;
+            let tenant = view.tenant(tenant)?;
+            let named = named(
+                &key.user,
+                &tenant.map(|tenant| tenant.name).unwrap_or_default(),
+            );
+            Ok(Ok((key, user.is_some_and(|user| user.enabled), named)))
+        };
+        let (key, is_user_enabled, named) = self.kv.identities(look).await??;
+        let refused = match key {
+            _ if !is_user_enabled => "the user is disabled; enable it with minikv user enable",
+            key if !key.enabled => "the key is disabled; enable it with minikv access-key enable",
+            key if self.has_expired(key.expires_ms) => {
+                "the key has expired; create a new one with minikv access-key create"
+            }
+            _ => match self.read(access_key).await? {
+                Some(key) => {
+                    let who = key.principal().clone();
+                    return Ok(Ok(Subject { who, named }));
+                }
+                None => "the key was just revoked",
+            },
+        };
+        Ok(Err(refused.to_owned()))
+    }
+}
+
+fn named(user: &str, tenant: &str) -> String {
+    match tenant {
+        "default" => format!("--user {user}"),
+        tenant => format!("--user {user} --tenant {tenant}"),
+    }
+}

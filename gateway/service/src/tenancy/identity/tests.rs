@@ -1,0 +1,297 @@
+//! Two gateways on one store, each with its own cache.
+#![allow(clippy::unwrap_used)]
+
+use std::time::Duration;
+
+use minikv_base::env::Env;
+use minikv_model::auth::access_key;
+use minikv_model::auth::principal::Principal;
+use minikv_model::auth::signature_v2::Signature;
+use minikv_model::object::encryption::keys::MasterKey;
+use minikv_node::{Limits, Node, NodeOptions};
+use secrecy::ExposeSecret;
+use zeroize::Zeroizing;
+
+use super::access_keys::{MadeKey, NewKey};
+use super::change::{Life, UserRef};
+use super::last_used::LastUsed;
+use super::rights::Rights;
+use super::sessions::NewSession;
+use super::users::NewUser;
+use super::*;
+use crate::store::Store;
+
+const ALICE: UserRef<'static> = UserRef {
+    tenant: None,
+    name: "alice",
+};
+
+struct World {
+    node: Arc<Node>,
+    root: Principal,
+    gateways: [Identities; 2],
+    _dir: tempfile::TempDir,
+}
+
+impl World {
+    async fn start() -> World {
+        let dir = tempfile::tempdir().unwrap();
+        let options = NodeOptions {
+            limits: Limits {
+                segment_bytes: Some(8 << 20),
+                ..Limits::default()
+            },
+            ..NodeOptions::new(dir.path())
+        };
+        let node = Node::start(Env::real(), options).await.unwrap();
+        let master = MasterKey::of_random(Zeroizing::new([7; 32]));
+        let ring = Arc::new(RwLock::new(Arc::new(KeyRing::new("main", master).unwrap())));
+        let gateway = || {
+            let keys = Arc::new(KeyStore::new());
+            keys.put("FIXED", "secret", Principal::root("FIXED"));
+            Identities::new(node.kv(), keys, ring.clone())
+        };
+        let world = World {
+            gateways: [gateway(), gateway()],
+            root: Principal::root("FIXED"),
+            node,
+            _dir: dir,
+        };
+        let new = NewUser {
+            tenant: None,
+            name: "alice",
+            policies: &["readonly".to_owned()],
+        };
+        world.gateways[0]
+            .create_user(world.by(), new)
+            .await
+            .unwrap();
+        world
+    }
+
+    fn by(&self) -> Rights<'_> {
+        Rights {
+            who: &self.root,
+            all_tenants: true,
+        }
+    }
+
+    async fn key(&self) -> MadeKey {
+        let made = self.gateways[0].create_key(self.by(), ALICE, NewKey::default());
+        made.await.unwrap()
+    }
+
+    async fn end(self) {
+        self.node.shutdown(Duration::from_secs(5)).await;
+    }
+}
+
+/// Acts like a request: verifies the signature, then confirms the caller at the revision that
+/// authorization read.
+async fn enter(gateway: &Identities, key: &MadeKey) -> Result<Arc<Principal>, AuthError> {
+    let sent = Signature::of(key.secret_key.expose_secret(), b"text");
+    let check = |keys: &dyn Keys| {
+        let found = keys.get(&key.access_key);
+        let found = found.ok_or_else(|| AuthError::UnknownKey(key.access_key.clone()))?;
+        match found.sign_v2(b"text").matches(sent.as_str()) {
+            true => Ok(found.principal().clone()),
+            false => Err(AuthError::Signature),
+        }
+    };
+    let who = gateway.verify(check).await?;
+    Ok(gateway.confirm_now(&who).await?)
+}
+
+#[tokio::test]
+async fn change_invalidates_the_other_gateways_cache() {
+    let world = World::start().await;
+    let [here, there] = &world.gateways;
+    let key = world.key().await;
+    let who = enter(there, &key).await.unwrap();
+    assert_eq!(
+        who.member.as_ref().unwrap().policies[0].name[..],
+        *"readonly"
+    );
+    let again = enter(there, &key).await.unwrap();
+    assert!(Arc::ptr_eq(&who, &again), "nothing was read a second time");
+
+    here.attach_policy(world.by(), ALICE, "writeonly", true)
+        .await
+        .unwrap();
+    let who = enter(there, &key).await.unwrap();
+    assert_eq!(who.member.as_ref().unwrap().policies.len(), 2);
+    for life in [Life::Disable, Life::Enable, Life::Delete] {
+        here.change_key(world.by(), &key.access_key, life)
+            .await
+            .unwrap();
+        assert_eq!(enter(there, &key).await.is_ok(), life == Life::Enable);
+    }
+    world.end().await;
+}
+
+#[tokio::test]
+async fn rotation_replaces_the_secret_on_every_gateway() {
+    let world = World::start().await;
+    let [here, there] = &world.gateways;
+    let old = world.key().await;
+    for gateway in [here, there] {
+        enter(gateway, &old).await.unwrap();
+    }
+    // A request is verified with the old secret before the rotation, and reaches authorization
+    // after it.
+    let verified = there.find(&old.access_key).await.unwrap().unwrap();
+    let new = here.rotate_key(world.by(), &old.access_key).await.unwrap();
+    let late = there.confirm_now(verified.principal()).await;
+    assert!(matches!(late, Err(NotConfirmed::Revoked(_))));
+    for gateway in [there, here] {
+        enter(gateway, &new).await.unwrap();
+        assert!(matches!(
+            enter(gateway, &old).await,
+            Err(AuthError::Signature)
+        ));
+    }
+    world.end().await;
+}
+
+/// A session is not stored, yet every gateway recognizes it and knows when it ends.
+#[tokio::test]
+async fn session_is_valid_on_another_gateway_until_its_key_changes() {
+    let world = World::start().await;
+    let [here, there] = &world.gateways;
+    let key = world.key().await;
+    let who = enter(here, &key).await.unwrap();
+    let new = NewSession {
+        seconds: 900,
+        role: None,
+        policy: None,
+    };
+    let made = here.make_session(&who, new).await.unwrap();
+    let (access_key, token) = (&made.access_key, Some(&*made.token));
+    let find = |keys: &dyn Keys| {
+        let found = access_key::find(keys, access_key, token)?;
+        Ok(found.principal().clone())
+    };
+    let who = there.verify_with_sessions(find).await.unwrap();
+    assert_eq!(who.member.as_ref().unwrap().user[..], *"alice");
+    let elsewhere = there.verify(find).await;
+    assert_eq!(elsewhere.unwrap_err(), AuthError::Token);
+
+    // A session's restrictions survive rereading its user.
+    here.attach_policy(world.by(), ALICE, "writeonly", true)
+        .await
+        .unwrap();
+    let now = there.confirm_now(&who).await.unwrap();
+    assert_eq!(now.member.as_ref().unwrap().policies.len(), 2);
+    assert_eq!(now.session, who.session);
+
+    here.rotate_key(world.by(), &key.access_key).await.unwrap();
+    let late = there.confirm_now(&who).await;
+    assert!(matches!(late, Err(NotConfirmed::Revoked(_))));
+    let late = there.verify_with_sessions(find).await;
+    assert_eq!(late.unwrap_err(), AuthError::Token);
+    world.end().await;
+}
+
+/// Anyone who can edit the config file can always get access, and its keys cannot be taken over.
+#[tokio::test]
+async fn config_file_key_takes_precedence_over_a_directory_key() {
+    let world = World::start().await;
+    let [here, there] = &world.gateways;
+    let new = |access_key| NewKey {
+        access_key: Some(access_key),
+        ..NewKey::default()
+    };
+    assert!(
+        here.create_key(world.by(), ALICE, new("FIXED"))
+            .await
+            .is_err()
+    );
+    let made = here
+        .create_key(world.by(), ALICE, new("LATER"))
+        .await
+        .unwrap();
+    enter(there, &made).await.unwrap();
+    there
+        .keys
+        .put("LATER", "secret of the file", Principal::root("LATER"));
+    assert!(enter(there, &made).await.is_err());
+    let of_file = MadeKey {
+        access_key: "LATER".to_owned(),
+        secret_key: "secret of the file".to_owned().into(),
+    };
+    assert!(enter(there, &of_file).await.unwrap().member.is_none());
+    world.end().await;
+}
+
+/// Administrators can find unused keys on any node, regardless of when it was started.
+#[tokio::test]
+async fn every_node_knows_on_which_day_a_key_was_last_used() {
+    let world = World::start().await;
+    let [here, there] = &world.gateways;
+    let (used, idle) = (world.key().await, world.key().await);
+    let of =
+        |gateway: &Identities| LastUsed::new(Store::local(world.node.kv()), gateway.keys.clone());
+    let (of_here, of_there) = (of(here), of(there));
+    enter(there, &used).await.unwrap();
+    let wrong = MadeKey {
+        access_key: idle.access_key.clone(),
+        secret_key: "wrong".to_owned().into(),
+    };
+    assert!(enter(there, &wrong).await.is_err());
+    let today = &minikv_model::object::dates::rfc3339(world.node.kv().now_ms())[..10];
+    let expected = [(used.access_key.clone(), today.to_owned())];
+    let expected = std::collections::BTreeMap::from(expected);
+    assert_eq!(of_there.days().await, expected, "the node itself, at once");
+    assert!(of_here.days().await.is_empty());
+
+    // A disabled key is dropped from the cache, but its last-used day is kept.
+    here.change_key(world.by(), &used.access_key, Life::Disable)
+        .await
+        .unwrap();
+    assert!(enter(there, &used).await.is_err());
+    of_there.write().await.unwrap();
+    assert_eq!(of_here.days().await, expected);
+    assert_eq!(of(here).days().await, expected, "after a restart");
+
+    // A second use on the same day writes nothing.
+    here.change_key(world.by(), &used.access_key, Life::Enable)
+        .await
+        .unwrap();
+    enter(there, &used).await.unwrap();
+    of_there.look();
+    assert!(of_there.seen.lock().is_empty());
+    // Each node adds to what the other wrote.
+    enter(here, &idle).await.unwrap();
+    of_here.write().await.unwrap();
+    assert_eq!(of_there.days().await.len(), 2);
+    world.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn existing_store_keeps_the_aws_dialect_after_an_upgrade() {
+    use minikv_cluster::kv::{ClusterVersion, POLICY_DIALECTS};
+
+    for (created_with, expected) in [
+        (Some(ClusterVersion(6)), Dialect::Aws),
+        (None, Dialect::Minio),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut options = NodeOptions::new(dir.path());
+        options.limits.segment_bytes = Some(8 << 20);
+        options.max_initial_version = created_with;
+        let node = Node::start(Env::real(), options).await.unwrap();
+        let identities =
+            Identities::new(node.kv(), Arc::new(KeyStore::new()), SharedRing::default());
+        let root = Principal::root("k");
+        let by = Rights {
+            who: &root,
+            all_tenants: true,
+        };
+        let text = br#"{"Statement":{"Effect":"Allow","Action":"kms:*"}}"#;
+        let put = identities.put_policy(by, None, "p", text, Some(Dialect::Minio));
+        put.await.unwrap();
+        assert!(node.kv().cluster_version() >= POLICY_DIALECTS);
+        assert_eq!(identities.dialect_of_minio_api().await.unwrap(), expected);
+        node.shutdown(Duration::from_secs(5)).await;
+    }
+}

@@ -1,0 +1,96 @@
+//! A tenant's settings, and the names of its buckets.
+//!
+//! ```text
+//!   tenant acme, own names      its callers say   backups      the directory says   acme/backups
+//!   all other tenants            all callers say   photos       the directory says   photos
+//! ```
+//! Always true: an S3 bucket name never contains `/`. So neither an anonymous caller nor a caller
+//! from another tenant can name a bucket in a tenant's own namespace.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use minikv_model::auth::principal::{Principal, Role};
+use serde::{Deserialize, Serialize};
+
+/// Whether a tenant belongs to the server itself, like the one that stores the audit trail. Such a
+/// tenant cannot be listed or named.
+pub fn is_system(name: &str) -> bool {
+    name.starts_with('.')
+}
+
+/// The settings of a tenant's record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct TenantSettings {
+    /// The tenant has its own bucket namespace, so other tenants may use the same names.
+    #[serde(default, rename = "own-names")]
+    pub own_names: bool,
+}
+
+impl TenantSettings {
+    pub fn encode(self) -> Bytes {
+        match self == TenantSettings::default() {
+            true => Bytes::new(),
+            false => serde_json::to_vec(&self)
+                .expect("a boolean field serializes to JSON")
+                .into(),
+        }
+    }
+
+    /// Older tenants have no settings.
+    pub fn decode(settings: &[u8]) -> TenantSettings {
+        serde_json::from_slice(settings).unwrap_or_default()
+    }
+}
+
+/// The directory's name for the bucket that `who` calls `name`. `None` if the caller cannot have a
+/// bucket with this name.
+pub fn directory_name<'a>(who: &Principal, name: &'a str) -> Option<Cow<'a, str>> {
+    match &who.own_names {
+        _ if name.contains('/') => is_root(who).then_some(Cow::Borrowed(name)),
+        Some(tenant) => Some(Cow::Owned(format!("{tenant}/{name}"))),
+        None => Some(Cow::Borrowed(name)),
+    }
+}
+
+/// Root manages all buckets, and uses their directory names.
+fn is_root(who: &Principal) -> bool {
+    who.role == Role::Root
+}
+
+/// The tenant's own name for the bucket whose directory name is `name`.
+pub fn own_name(name: &str) -> &str {
+    name.split_once('/').map_or(name, |(_tenant, own)| own)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use minikv_base::ids::TenantId;
+
+    use super::*;
+
+    fn user(tenant: u64, own_names: Option<&str>) -> Principal {
+        Principal::user("AK", TenantId(tenant), "id").with_own_names(own_names)
+    }
+
+    /// Two tenants can each have `backups`, and no other tenant can name either bucket.
+    #[test]
+    fn own_names_resolve_only_within_their_tenant() {
+        let (acme, zoo, other) = (user(7, Some("acme")), user(8, Some("zoo")), user(9, None));
+        let nobody = &**Principal::nobody();
+        assert_eq!(directory_name(&acme, "backups").unwrap(), "acme/backups");
+        assert_eq!(directory_name(&zoo, "backups").unwrap(), "zoo/backups");
+        assert_eq!(directory_name(&other, "backups").unwrap(), "backups");
+        for who in [&acme, &zoo, &other, nobody] {
+            assert_eq!(directory_name(who, "acme/backups"), None);
+        }
+        let root = Principal::root("AK");
+        assert_eq!(
+            directory_name(&root, "acme/backups").unwrap(),
+            "acme/backups"
+        );
+        assert_eq!(own_name("acme/backups"), "backups");
+        assert_eq!(own_name("backups"), "backups");
+    }
+}

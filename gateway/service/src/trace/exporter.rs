@@ -1,0 +1,225 @@
+//! Sends traces to a collector: OTLP over HTTP, as protobuf.
+//!
+//! Always true:
+//! * a request only adds itself to a bounded queue. Everything else happens in a separate task;
+//! * if the collector is unreachable, slow or rejects messages, traces are dropped and counted,
+//!   with no other effect;
+//! * a message is retried only after failures that OTLP defines as temporary, with at most
+//!   `MAX_TRIES` attempts.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, StatusCode};
+use minikv_base::env::{clock, task};
+use minikv_model::config::Telemetry;
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::sync::Notify;
+
+use super::context::{Numbers, Span, span};
+use super::otlp::{self, Resource, Writer};
+use super::{Handled, Named};
+use crate::outbound::address::TargetUrl;
+use crate::outbound::client::{Client, SendError};
+
+/// Maximum requests per message.
+const MAX_TOGETHER: usize = 512;
+const MAX_TRIES: u32 = 5;
+/// The delay before the second attempt. It doubles each time.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Requests whose traces were sent or dropped since startup.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Counts {
+    pub sent: u64,
+    pub lost: u64,
+}
+
+#[derive(Clone)]
+pub struct Exporter(Arc<Inner>);
+
+struct Inner {
+    telemetry: Telemetry,
+    resource: Resource,
+    named: Arc<Named>,
+    scheme: &'static str,
+    numbers: Numbers,
+    queue: Mutex<VecDeque<Handled>>,
+    /// Notified when a message is full or the server is stopping.
+    is_due: Notify,
+    stopping: AtomicBool,
+    has_ended: AtomicBool,
+    sent: AtomicU64,
+    lost: AtomicU64,
+}
+
+impl Exporter {
+    /// `None`: no collector is set.
+    pub fn start(
+        telemetry: &Telemetry,
+        node: u64,
+        https: bool,
+        named: Arc<Named>,
+    ) -> Option<Exporter> {
+        let url = match TargetUrl::parse(telemetry.endpoint.as_deref()?) {
+            Ok(url) => url,
+            Err(error) => {
+                tracing::warn!(%error, "trace export is disabled");
+                return None;
+            }
+        };
+        let mut resource = telemetry.resource.clone();
+        for (name, value) in [
+            ("service.version", env!("CARGO_PKG_VERSION").to_owned()),
+            ("service.instance.id", node.to_string()),
+        ] {
+            resource.entry(name.to_owned()).or_insert(value);
+        }
+        tracing::info!(host = url.host(), port = url.port(), "exporting traces");
+        let exporter = Exporter(Arc::new(Inner {
+            telemetry: telemetry.clone(),
+            resource: otlp::resource(&resource),
+            named,
+            scheme: if https { "https" } else { "http" },
+            numbers: Numbers::new(),
+            queue: Mutex::default(),
+            is_due: Notify::new(),
+            stopping: AtomicBool::new(false),
+            has_ended: AtomicBool::new(false),
+            sent: AtomicU64::new(0),
+            lost: AtomicU64::new(0),
+        }));
+        task::spawn(exporter.clone().run(Client::new(url)));
+        Some(exporter)
+    }
+
+    pub fn sample(&self, headers: &HeaderMap) -> Option<Box<Span>> {
+        span(headers, self.0.telemetry.sampler, &self.0.numbers)
+    }
+
+    pub fn add(&self, request: &Handled) {
+        let request = request.clone();
+        let mut queue = self.0.queue.lock();
+        if queue.len() >= self.0.telemetry.max_queue {
+            drop(queue);
+            self.0.lost.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        queue.push_back(request);
+        if queue.len() == MAX_TOGETHER {
+            self.0.is_due.notify_one();
+        }
+    }
+
+    pub fn counts(&self) -> Counts {
+        Counts {
+            sent: self.0.sent.load(Ordering::Relaxed),
+            lost: self.0.lost.load(Ordering::Relaxed),
+        }
+    }
+
+    pub async fn stop(&self, within: Duration) {
+        self.0.stopping.store(true, Ordering::Release);
+        self.0.is_due.notify_one();
+        let all_sent = async {
+            while !self.0.has_ended.load(Ordering::Acquire) {
+                clock::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        if clock::timeout(within, all_sent).await.is_err() {
+            tracing::warn!("the last traces were not sent");
+        }
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.0.stopping.load(Ordering::Acquire)
+    }
+
+    async fn run(self, client: Client) {
+        let mut is_failing = false;
+        loop {
+            let is_last = self.is_stopping();
+            let _ = match is_last {
+                true => Ok(()),
+                false => clock::timeout(self.0.telemetry.delay, self.0.is_due.notified()).await,
+            };
+            while let Some(requests) = self.next() {
+                let count = requests.len() as u64;
+                match self.send(&client, &requests).await {
+                    Ok(()) => {
+                        self.0.sent.fetch_add(count, Ordering::Relaxed);
+                        if std::mem::take(&mut is_failing) {
+                            tracing::info!("the collector is accepting traces again");
+                        }
+                    }
+                    Err(error) => {
+                        self.0.lost.fetch_add(count, Ordering::Relaxed);
+                        if !std::mem::replace(&mut is_failing, true) {
+                            tracing::warn!(%error, "the collector is not accepting traces; they are dropped");
+                        }
+                    }
+                }
+            }
+            if is_last {
+                self.0.has_ended.store(true, Ordering::Release);
+                return;
+            }
+        }
+    }
+
+    fn next(&self) -> Option<Vec<Handled>> {
+        let mut queue = self.0.queue.lock();
+        let count = queue.len().min(MAX_TOGETHER);
+        (count > 0).then(|| queue.drain(..count).collect())
+    }
+
+    async fn send(&self, client: &Client, requests: &[Handled]) -> Result<(), SendError> {
+        let writer = Writer {
+            resource: &self.0.resource,
+            named: &*self.0.named,
+            scheme: self.0.scheme,
+            now: clock::now(),
+            now_unix_ms: clock::wall_ms(),
+        };
+        let body = Bytes::from(writer.message(requests).encode_to_vec());
+        let mut headers = self.0.telemetry.headers.clone();
+        let protobuf = HeaderValue::from_static("application/x-protobuf");
+        headers.insert(CONTENT_TYPE, protobuf);
+        let mut wait = RETRY;
+        for tried in 1.. {
+            let sent = client.post(&headers, &body);
+            let sent = clock::timeout(self.0.telemetry.timeout, sent).await;
+            match sent.unwrap_or(Err(SendError::TimedOut)) {
+                Ok(_) => return Ok(()),
+                Err(error) if tried == MAX_TRIES || self.is_stopping() || !is_temporary(&error) => {
+                    return Err(error);
+                }
+                Err(_) => {}
+            }
+            // A server that is stopping does not wait for an unreachable collector.
+            let _ = clock::timeout(wait, self.0.is_due.notified()).await;
+            wait *= 2;
+        }
+        Ok(())
+    }
+}
+
+fn is_temporary(error: &SendError) -> bool {
+    match error {
+        SendError::Refused(status) => matches!(
+            *status,
+            StatusCode::TOO_MANY_REQUESTS
+                | StatusCode::BAD_GATEWAY
+                | StatusCode::SERVICE_UNAVAILABLE
+                | StatusCode::GATEWAY_TIMEOUT
+        ),
+        SendError::Name(..) | SendError::Connect(..) | SendError::Broken(_) => true,
+        SendError::TimedOut => true,
+        _ => false,
+    }
+}

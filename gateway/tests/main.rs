@@ -1,0 +1,42 @@
+//! Tests of the `minikv` binary, built as one program so that it is compiled and linked once.
+//!
+//! To run one module: `cargo test --workspace --test integration MODULE::`.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "these tests run real processes in real time"
+)]
+
+mod admin;
+mod audit;
+mod backup;
+mod changed_requests;
+mod cluster;
+mod compaction;
+mod console;
+mod disk_full;
+mod docs;
+mod engines;
+mod export;
+mod first_five_minutes;
+mod fuzz;
+mod grpc;
+mod identity;
+mod import;
+mod kill;
+mod kv;
+mod lifecycle_kill;
+mod lost_key_files;
+mod names;
+mod notify;
+mod process;
+mod quota;
+mod recover;
+mod replication;
+mod secrets;
+mod tls;
+mod traces;
+mod upkeep;
+mod wire;

@@ -1,0 +1,39 @@
+//! Black-box tests of the S3 port. Requests are signed and framed as clients do it, and sent to a
+//! real node in a temporary directory.
+//!
+//! There is one file per kind of call. `world` starts the node, and `client` signs and sends.
+
+mod accounts;
+mod acls;
+mod attributes;
+mod bad_input;
+mod bodies;
+mod buckets;
+mod checksums;
+mod client;
+mod cluster;
+mod compression;
+mod condition_keys;
+mod copies;
+mod cors;
+mod customer_keys;
+mod documents;
+mod empty_values;
+mod encryption;
+mod forms;
+mod key_ring;
+mod lifecycle;
+mod listings;
+mod locks;
+mod minio;
+mod multipart;
+mod objects;
+mod operations;
+mod policies;
+mod sessions;
+mod settings;
+mod signatures;
+mod tagging;
+mod users;
+mod versions;
+mod world;

@@ -1,0 +1,22 @@
+//! Simulations and repository checks, built as one program so that it is compiled and linked once.
+//!
+//! To run one module: `cargo test --workspace --test simulation MODULE::`.
+
+mod bit_flips;
+mod chunks;
+mod crash_cycles;
+mod crash_enumeration;
+mod damage;
+mod dashboards;
+mod faults;
+mod full_and_stalled_disks;
+mod imports;
+mod links;
+mod lost_files;
+mod members;
+mod planted;
+mod quotas;
+mod recover;
+mod repository;
+mod scrub;
+mod simulate;
